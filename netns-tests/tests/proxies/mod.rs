@@ -7,6 +7,7 @@ mod graceful;
 mod hiccups;
 mod incidents;
 mod leaving;
+mod many_interfaces;
 mod proxy;
 mod proxy_supervision;
 mod service_proxy;

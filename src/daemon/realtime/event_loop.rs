@@ -53,6 +53,8 @@ pub(crate) const STACK: usize = 512 * 1024;
 const PRIORITY: i32 = 50;
 /// Packets read from one socket before the others have their turn.
 pub(crate) const BUDGET: usize = 256;
+/// Reports of the kernel that are handled before a renewal that is due has its turn.
+const KERNEL_BUDGET: usize = 32;
 /// If a timer is at most this late, the thread was not paused, so there is no need to read queued
 /// packets first.
 const PROMPT: Duration = Duration::from_millis(2);
@@ -375,7 +377,7 @@ impl Shell {
             Token::Timer => {}
             Token::Kernel => {
                 let mut events = Vec::new();
-                self.kernel.drain(BUDGET, &mut |event| events.push(event));
+                self.kernel.drain(KERNEL_BUDGET, &mut |event| events.push(event));
                 for event in events {
                     if matches!(event, Event::Link(_) | Event::LinkGone(_) | Event::ResyncEnd) {
                         self.worker.check_gate();

@@ -5,7 +5,7 @@ use std::io;
 use std::net::IpAddr;
 use std::num::NonZeroU64;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
@@ -34,6 +34,9 @@ const CLOSE_LIMIT: Duration = Duration::from_millis(250);
 const GATE_INTERVAL: Duration = Duration::from_secs(1);
 /// After so many short checks comes a complete one.
 const SHORT_CHECKS: u8 = 4;
+/// While interfaces keep changing, the thread rests this many times as long as a check has taken. The
+/// kernel would end a real-time thread that never rests.
+const REST: u32 = 4;
 
 /// Maintains the kernel's gate. Calls may wait for the kernel.
 pub trait Gatekeeper: Send {
@@ -109,6 +112,7 @@ impl std::fmt::Debug for Setup {
 pub struct Worker {
     jobs: mpsc::SyncSender<Job>,
     busy: Arc<AtomicU64>,
+    links_changed: Arc<AtomicBool>,
 }
 
 enum Job {
@@ -117,7 +121,8 @@ enum Job {
     UseGate(Box<dyn Gatekeeper>),
     Guard(BTreeMap<IpAddr, u16>),
     Configure(Arc<Config>, usize),
-    Cover,
+    /// Only makes the thread see that interfaces have changed.
+    Wake,
     RemoveGate(mpsc::Sender<()>),
 }
 
@@ -130,13 +135,21 @@ impl Worker {
         let requests = Requests::open()?;
         let (jobs, queue) = mpsc::sync_channel(QUEUE);
         let busy = Arc::new(AtomicU64::new(0));
-        let worker_thread =
-            WorkerThread { requests, setup, busy: Arc::clone(&busy), unguarded: None, gate: None };
+        let links_changed = Arc::new(AtomicBool::new(false));
+        let worker_thread = WorkerThread {
+            requests,
+            setup,
+            busy: Arc::clone(&busy),
+            links_changed: Arc::clone(&links_changed),
+            rested_at: Instant::BOOT,
+            unguarded: None,
+            gate: None,
+        };
         // The stack may be locked into memory, so it is small; the buffers for the kernel's 64 KiB
         // datagrams are on the heap.
         let builder = thread::Builder::new().name("vipd-kernel".into()).stack_size(256 * 1024);
         builder.spawn(move || worker_thread.work(&queue))?;
-        Ok(Self { jobs, busy })
+        Ok(Self { jobs, busy, links_changed })
     }
 
     /// Runs `task` after earlier ones and answers with a [`Completion`]. For [`Task::ClosePort`]
@@ -183,10 +196,12 @@ impl Worker {
         self.jobs.try_send(Job::Configure(config, me)).map_err(|_| Overloaded)
     }
 
-    /// Checks the gate now, because an interface appeared or disappeared.
+    /// Checks the gate soon, because an interface has changed. One check serves all calls before it.
     pub fn check_gate(&self) {
-        // If the queue is full, a later check finds the change.
-        let _ = self.jobs.try_send(Job::Cover);
+        if !self.links_changed.swap(true, Ordering::AcqRel) {
+            // If the queue is full, the thread is awake anyway.
+            let _ = self.jobs.try_send(Job::Wake);
+        }
     }
 
     /// Removes the gate for good, because this host holds no addresses any more. Waits for at most
@@ -211,6 +226,10 @@ struct WorkerThread {
     requests: Requests,
     setup: Setup,
     busy: Arc<AtomicU64>,
+    /// Whether an interface has changed since the last complete check began.
+    links_changed: Arc<AtomicBool>,
+    /// From when on such a change is checked.
+    rested_at: Instant,
     /// Why some addresses may not be behind the gate.
     unguarded: Option<String>,
     /// The last reported state of the gate.
@@ -226,15 +245,17 @@ impl WorkerThread {
         let mut is_short = (0..=SHORT_CHECKS).map(|turn| turn < SHORT_CHECKS).cycle();
         let mut check_at = clock::now() + GATE_INTERVAL;
         loop {
-            let first = match queue.recv_timeout(check_at.since(clock::now())) {
+            let due = if self.have_links_changed() { self.rested_at } else { check_at };
+            let first = match queue.recv_timeout(due.since(clock::now())) {
                 Ok(first) => first,
                 Err(mpsc::RecvTimeoutError::Timeout) => {
-                    check_at = clock::now() + GATE_INTERVAL;
-                    let gate = self.setup.gate.as_mut().filter(|_| is_short.next() == Some(true));
+                    let may_be_short = !self.have_links_changed() && is_short.next() == Some(true);
+                    let gate = self.setup.gate.as_mut().filter(|_| may_be_short);
                     match gate.and_then(|gate| gate.confirm()) {
                         Some(status) => self.report_gate(Ok(status)),
                         None => self.check_gate(),
                     }
+                    check_at = clock::now() + GATE_INTERVAL;
                     continue;
                 }
                 Err(mpsc::RecvTimeoutError::Disconnected) => return,
@@ -301,10 +322,6 @@ impl WorkerThread {
                 }
                 None
             }
-            Job::Cover => {
-                self.check_gate();
-                None
-            }
             Job::RemoveGate(done) => {
                 if let Some(gate) = self.setup.gate.take() {
                     gate.remove();
@@ -313,15 +330,25 @@ impl WorkerThread {
                 let _ = done.send(());
                 None
             }
-            Job::Do(_) => None,
+            Job::Do(_) | Job::Wake => None,
         }
     }
 
     /// Checks the gate, and reports its state if that has changed.
     fn check_gate(&mut self) {
+        self.links_changed.swap(false, Ordering::AcqRel);
         let Some(gate) = &mut self.setup.gate else { return };
+
+        let began = clock::now();
         let covered = gate.cover();
+        let ended = clock::now();
+        self.rested_at = ended + (ended.since(began) * REST).min(GATE_INTERVAL);
+
         self.report_gate(covered);
+    }
+
+    fn have_links_changed(&self) -> bool {
+        self.links_changed.load(Ordering::Acquire)
     }
 
     fn report_gate(&mut self, covered: Result<GateStatus, String>) {
@@ -346,6 +373,12 @@ impl WorkerThread {
 
     fn apply(&mut self, batch: Vec<Task>) {
         let changes: Vec<_> = batch.iter().filter_map(change).collect();
+        // An address must not come to a new interface before the gate does.
+        let adds = changes.iter().any(|change| matches!(change, Change::Add(_)));
+        if adds && self.have_links_changed() {
+            self.check_gate();
+        }
+
         if let Some(gate) = &mut self.setup.gate {
             gate.prepare(&changes);
         }
