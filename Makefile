@@ -113,12 +113,11 @@ test: cargo ## run the tests that need only Rust, and as root the main tests of 
 test-unit: cargo ## run only the tests that need only Rust
 	@$(TEST) unit
 
-# With VIPD_SEEDS=full, `make test` has already played all seeds of the simulator.
-test-more: root cargo deps ## run what .ci/run adds to `make test`, from the next three targets (root)
-	@$(TEST) $(if $(filter full,$(VIPD_SEEDS)),model,search) privileged system lab_rest
+test-more: root cargo deps ## run what .ci/run adds to `make test`: the model, test-system and test-netns (root)
+	@$(TEST) model privileged system lab_rest
 
 test-search: cargo ## run the simulator with all its usual seeds, and the model of the lease
-	@$(TEST) search
+	@$(TEST) search model
 
 test-system: root cargo deps ## test single parts against the kernel and real programs (root)
 	@$(TEST) privileged system
@@ -126,7 +125,7 @@ test-system: root cargo deps ## test single parts against the kernel and real pr
 test-netns: root cargo deps ## test whole clusters in network namespaces; TESTS=... selects some (root)
 	@TESTS="$(TESTS)" $(TEST) lab
 
-test-slow: root cargo ## run the lab tests that take long, a short storm, and the fuzzers (root)
+test-slow: root cargo ## run the lab tests that take long, all seeds of the simulator, a short storm, and the fuzzers (root)
 	@scripts/deps.sh $(SLOW_PACKAGES)
 	@CARGO="$(CARGO)" scripts/old-package.sh 8abf4a6 >/dev/null
 	@CARGO="$(CARGO)" scripts/old-package.sh c0ab011 >/dev/null
@@ -134,7 +133,7 @@ test-slow: root cargo ## run the lab tests that take long, a short storm, and th
 	@CARGO="$(CARGO)" scripts/old-package.sh d4c73ce >/dev/null
 	@CARGO="$(CARGO)" scripts/portable.sh dev
 	@CARGO="$(CARGO)" scripts/arm64.sh target >/dev/null
-	@$(TEST) lab_slow storm fuzz
+	@$(TEST) lab_slow search storm fuzz
 
 sim: cargo ## run the simulator with many more seeds than `make test-search` does
 	@VIPD_SEEDS=5000 $(CARGO) test --locked --profile search --package vipd-sim --test sim

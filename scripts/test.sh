@@ -33,7 +33,7 @@ part_quick() {
 }
 
 part_search() {
-    VIPD_SEEDS=full cargo_test --test sim --test model -- --quiet
+    VIPD_SEEDS=full cargo_test --test sim -- --quiet --include-ignored --skip lease::storm::storm
 }
 
 part_model() {

@@ -37,16 +37,19 @@ fn a_site_gives_up_port_80_and_later_its_proxy_hangs() -> Result {
 }
 
 #[test]
+#[ignore = "takes a minute or two: make test-slow"]
 fn a_firewall_limits_new_connections() -> Result {
     passes(&story(Nginx, &[TwoPorts, RateLimit], &[(Reload, Holder)]))
 }
 
 #[test]
+#[ignore = "takes a minute or two: make test-slow"]
 fn only_the_holder_gets_a_port_and_the_address_is_moved() -> Result {
     passes(&story(Nginx, &[], &[(AddPort, Holder), (Move, Backup)]))
 }
 
 #[test]
+#[ignore = "takes a minute or two: make test-slow"]
 fn only_the_holder_gets_a_port_and_the_backup_is_preferred() -> Result {
     passes(&Story { hosts: 3, ..story(Haproxy, &[], &[(AddPort, Holder), (Prefer, Backup)]) })
 }
@@ -58,11 +61,13 @@ fn the_log_of_a_caching_nginx_stalls() -> Result {
 }
 
 #[test]
+#[ignore = "takes a minute or two: make test-slow"]
 fn the_log_of_apache_stalls() -> Result {
     passes(&story(Apache, &[LowLimit], &[(StallLog, Holder)]))
 }
 
 #[test]
+#[ignore = "takes a minute or two: make test-slow"]
 fn apache_reloads_slowly() -> Result {
     passes(&story(Apache, &[], &[(SlowReload, Holder)]))
 }
@@ -73,6 +78,7 @@ fn haproxy_with_an_admin_socket_is_busy() -> Result {
 }
 
 #[test]
+#[ignore = "takes a minute or two: make test-slow"]
 fn a_holder_with_an_unchecked_server_loses_the_application() -> Result {
     passes(&story(Haproxy, &[AdminSocket, UncheckedServer], &[(LoseApplication, Holder)]))
 }
@@ -83,11 +89,13 @@ fn a_pool_is_full_and_later_the_holder_loses_the_database() -> Result {
 }
 
 #[test]
+#[ignore = "takes a minute or two: make test-slow"]
 fn a_firewall_closes_the_port_beside_a_statistics_page() -> Result {
     passes(&story(Pool, &[StatisticsPort], &[(ClosePort, Holder)]))
 }
 
 #[test]
+#[ignore = "takes a minute or two: make test-slow"]
 fn the_proxies_stop_listening_on_ipv6() -> Result {
     passes(&story(Nginx, &[TwoFamilies], &[(GiveUpFamily, All)]))
 }

@@ -505,6 +505,7 @@ fn a_preferred_node_takes_the_group_back_without_a_gap() {
 /// The oracle must notice faults that are injected on purpose. Otherwise it would miss real ones,
 /// too.
 #[test]
+#[ignore = "takes minutes: make test-search"]
 fn faults_injected_on_purpose_are_noticed() {
     for (mutant, scene) in [
         (Mutant::GateFullTerm, Scene::Unreachable),

@@ -166,6 +166,7 @@ fn assert_noticed(rule: Rule, play: impl Fn(u64) -> Outcome) {
 }
 
 #[test]
+#[ignore = "takes minutes: make test-search"]
 fn each_rule_notices_its_mutant() {
     let all: [(Rule, Scene, Mutant); 13] = [
         (Rule::Served, Story::checks_fail_together, nobody_asks_for_the_group),
