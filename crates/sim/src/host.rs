@@ -100,6 +100,7 @@ pub struct Sent {
     pub bytes: Vec<u8>,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct Host {
     /// `None` while vipd does not run.
     pub daemon: Option<Box<Node>>,
@@ -126,6 +127,8 @@ pub struct Host {
     pub proxy: Proxy,
     pub proxy_orders: Vec<ProxyOrder>,
     pub notes: Vec<Note>,
+    /// Whether each step must leave nothing for a visit to every group. That is slow.
+    pub checks_steps: bool,
 }
 
 impl Host {
@@ -147,6 +150,7 @@ impl Host {
             stored: Stored { record, ..Stored::default() },
             password: None,
             check_fails: false,
+            checks_steps: false,
             proxy: Proxy::Runs,
             proxy_orders: Vec::new(),
             notes: Vec::new(),
@@ -218,8 +222,22 @@ impl Host {
     /// The actions of the daemon after an event. They are not carried out yet.
     pub fn step(&mut self, now: Instant, event: Event<'_>) -> Vec<Action> {
         let mut out = Vec::new();
-        if let Some(daemon) = &mut self.daemon {
-            daemon.step(now, event, &mut out);
+        let Some(daemon) = &mut self.daemon else { return out };
+
+        // What is overdue waits for a tick, and what follows from the mere time is not this event's work.
+        let is_idle = |daemon: &Node| daemon.deadline().is_none_or(|at| now < at);
+        let is_checked = self.checks_steps && is_idle(daemon);
+        let described = is_checked.then(|| format!("{event:?}"));
+        if is_checked {
+            daemon.visit_every_group(now, &mut out);
+        }
+
+        daemon.step(now, event, &mut out);
+
+        if let Some(event) = described.filter(|_| is_idle(daemon)) {
+            let mut undone = Vec::new();
+            daemon.visit_every_group(now, &mut undone);
+            assert!(undone.is_empty(), "the step for {event} has left undone: {undone:?}");
         }
         out
     }

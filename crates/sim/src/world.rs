@@ -258,7 +258,7 @@ impl World {
         (0..3).filter(|host| self.serves(*host, ip)).collect()
     }
 
-    pub(crate) fn serves(&self, host: usize, ip: IpAddr) -> bool {
+    pub fn serves(&self, host: usize, ip: IpAddr) -> bool {
         if self.is_paused(host) {
             return false;
         }

@@ -252,6 +252,11 @@ impl Drains {
         has_changed
     }
 
+    /// Whether no drain runs, or has just ended.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.latest.is_empty()
+    }
+
     /// Whether the last holder of a group may still have clients.
     pub(crate) fn is_under_way(&self, group: GroupId) -> bool {
         self.latest

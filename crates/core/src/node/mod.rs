@@ -23,7 +23,7 @@ use vipd_formats::wire::vrrp::{MULTICAST_V4, MULTICAST_V6};
 use crate::addresses::bgp::Speaker;
 use crate::addresses::cloud::Attachments;
 use crate::addresses::interfaces;
-use crate::addresses::kernel::{self, Kernel};
+use crate::addresses::kernel::Kernel;
 use crate::addresses::links::arp::ArpBudget;
 use crate::addresses::move_watch::MoveWatch;
 use crate::addresses::routes::Routing;
@@ -182,6 +182,16 @@ impl Node {
         }
     }
 
+    /// Applies the consequences of all events so far to every group. A step visits only the groups that
+    /// its event may have changed, and some steps end early. The simulator demands that this call finds
+    /// nothing left to do.
+    pub fn visit_every_group(&mut self, now: Instant, out: &mut Vec<Action>) {
+        if !self.lifecycle.has_exited() && !self.host.is_witness() {
+            self.expire_leases(now, out);
+            self.finish_step(now, EVERY_GROUP, out);
+        }
+    }
+
     fn step_node(&mut self, now: Instant, event: Event<'_>, out: &mut Vec<Action>) {
         let mut touched = EVERY_GROUP;
         let expired = self.expire_leases(now, out);
@@ -200,21 +210,26 @@ impl Node {
                 self.arp.answered(now, ifindex, ip, mac, out);
                 touched = receive::neighbour(host, &self.kernel, now, ifindex, ip, mac, out);
             }
-            Event::Link(link) => kernel::link(host, now, link),
+            Event::Link(link) => touched = self.kernel.link(host, now, link),
             Event::LinkGone(index) => self.kernel.link_gone(host, now, index, out),
             Event::Address(address) => {
-                touched = self.kernel.groups_of(host, address.ip);
+                touched = self.kernel.groups_of(host, &address);
                 self.kernel.address(host, now, address, out);
             }
             Event::AddressGone(address) => {
-                touched = self.kernel.groups_of(host, address.ip);
+                touched = self.kernel.groups_of(host, &address);
                 self.kernel.address_gone(host, now, address, out);
             }
             Event::ResyncBegin => host.links.resync_begin(),
             Event::ResyncEnd => self.kernel.resync_end(host, now, out),
             Event::Done(task, result) => touched = self.on_done(now, task, result, out),
             Event::Proxy(id, event) => self.on_proxy_event(now, id, &event, out),
-            Event::Peer(from, message) => touched = self.on_message(now, from, &message, out),
+            Event::Peer(from, message) => {
+                touched = self.on_message(now, from, &message, out);
+                if touched.is_empty() && !expired && self.is_routine(&message) {
+                    return self.finish_actions(now, &touched, out);
+                }
+            }
             Event::Record(from, message) => {
                 host.with_lease(out, |lease, out| lease.receive_record(now, from, *message, out));
             }
@@ -480,6 +495,10 @@ impl Node {
     }
 
     /// Applies the consequences of an event to the groups that it may have changed.
+    ///
+    /// The order matters in three places. Whatever decides whether a group is fit comes before the
+    /// leases, which ask for that. Fencing and drains come after them, because they act on who holds a
+    /// group now. And the kernel and the network are told last, when nothing changes any more.
     fn finish_step(&mut self, now: Instant, mut touched: GroupRange, out: &mut Vec<Action>) {
         if self.operator.apply(&mut self.host, now, out) {
             self.lifecycle.record_decision(now);
@@ -514,7 +533,10 @@ impl Node {
             self.update_leases(now, &touched, out);
         }
         // A new vote of this node may allow a group to have more addresses.
-        self.kernel.refresh_if_outdated(&mut self.host, now, out);
+        if self.kernel.refresh_if_outdated(&mut self.host, now, out) {
+            self.client_probe.follow_links(&self.host, now);
+            touched = EVERY_GROUP;
+        }
         self.update_fencing(now, out);
         if let Some(why) = self.self_fence.update(&self.host, now, &touched) {
             self.reset_host(now, why, out);
@@ -911,10 +933,33 @@ impl Node {
                 self.leases.update_deadline(&self.host, now, place);
             }
         }
+        if message.entries.iter().any(|entry| matches!(entry.payload, Payload::Moved(_))) {
+            // The client probe follows the new holder.
+            return EVERY_GROUP;
+        }
         let is_changed = |place| changed.as_ref().is_none_or(|changed| changed.has(place));
         let groups =
             FilePlace::all().zip(self.host.order()).filter(|(place, _)| is_changed(*place));
-        range_of(groups.map(|(_, id)| id))
+        // A host that keeps the connections of a lost lease waits for each word of a successor.
+        let suspended = self.host.groups().iter().filter(|(_, group)| group.is_suspended());
+        range_of(groups.map(|(_, id)| id).chain(suspended.map(|(id, _)| id)))
+    }
+
+    /// Whether a message that has changed no group needs no decision either: it only keeps the lease
+    /// alive, and nothing here waits for a sign of life.
+    fn is_routine(&self, message: &Message) -> bool {
+        let is_of_renewal = |entry: &Entry| {
+            use Payload::{Grant, Report, Request};
+            matches!(entry.payload, Request { .. } | Grant { .. } | Report(_))
+        };
+        let config = self.host.config();
+        let may_fence = config.can_fence() || config.watchdog.is_some();
+        let has_news = self.client_probe.has_news() || self.peer_health.has_news();
+        let is_busy = self.is_ending() || !self.drains.is_idle();
+
+        self.host.lease().is_some()
+            && message.entries.iter().all(is_of_renewal)
+            && !(may_fence || has_news || is_busy)
     }
 
     /// Returns whether a tick must follow `message`, so that this node reports with its votes.

@@ -473,3 +473,49 @@ fn the_probe_can_be_switched_off() {
     assert_eq!((world.clients_network.packets, world.group(1).probes), (0, Vec::new()));
     assert_quiet(&world);
 }
+
+/// With 70 further groups, whose addresses are 192.0.2.101 and so on.
+fn started_with_many_groups() -> World {
+    let group = |n: u8| {
+        format!(
+            "[[group]]\nname = 'g{n}'\nvrid = {n}\naddresses = ['192.0.2.{n}/24']\npreempt = true\n"
+        )
+    };
+    let groups = (101..=170).map(group).collect::<Vec<_>>().concat();
+    started_with(0, &format!("{ADDRESS}{groups}"), |_| {})
+}
+
+#[test]
+fn many_groups_are_asked_in_turn_and_a_fault_of_the_last_is_still_found() {
+    let mut world = started_with_many_groups();
+    let before = world.clients_network.packets;
+    world.run(6 * S);
+    // Two backups send a ping and a SYN for each of 71 groups in three rounds.
+    let packets = world.clients_network.packets - before;
+    assert!(packets <= 2 * 2 * 71 * 2 + 2 * 2 * 32, "{packets}");
+
+    let last = [192, 0, 2, 170].into();
+    assert!(world.serves(0, last));
+    world.clients_network.firewalls[0] = Drops::Address(last);
+    world.run_until(LIMIT + 2 * S, |world| !world.serves(0, last));
+}
+
+#[test]
+fn no_step_of_the_probe_leaves_work_for_another_group() {
+    for safety in SAFETIES {
+        let check_steps = |world: &mut World| {
+            world.hosts.iter_mut().for_each(|host| host.checks_steps = true);
+        };
+        let group = format!("addresses = ['192.0.2.9/24', '192.0.2.10/24']\n{safety}");
+        let mut world = started_with(0, &group, check_steps);
+        world.clients_network.blocked[0] = true;
+        moves_away(&mut world, 0);
+
+        world.clients_network.blocked[0] = false;
+        for _ in 0..20 {
+            let fault = world.draw_fault();
+            world.inject(fault);
+            world.run_random(4 * S);
+        }
+    }
+}

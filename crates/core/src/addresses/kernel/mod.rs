@@ -1,6 +1,7 @@
 //! The kernel's reports about interfaces and addresses, and the requests that follow: the interface
 //! of each group, the sockets it needs, and addresses to remove.
 
+mod burst;
 pub(crate) mod lifetimes;
 pub(crate) mod missing;
 
@@ -17,11 +18,12 @@ use crate::lease::Lease;
 use crate::monitoring::message;
 use crate::monitoring::status::Condition;
 use crate::monitoring::status::faults::NotReady;
-use crate::node::event::range::{EVERY_GROUP, GroupRange};
+use crate::node::event::range::{EVERY_GROUP, GroupRange, NO_GROUP};
 use crate::node::event::{Action, AddressSpec, Failure, KernelAddress, Link, PortSpec, Task};
 use crate::node::group::Group;
 use crate::node::host::Host;
 
+use super::kernel::burst::Burst;
 use super::kernel::lifetimes::Lifetimes;
 use super::kernel::missing::MissingAddresses;
 
@@ -48,6 +50,7 @@ pub(crate) struct Kernel {
     /// Whether any group may have requests that had to wait for others.
     has_backlog: bool,
     announce_rate: AnnounceRate,
+    burst: Burst,
     pub(crate) lifetimes: Lifetimes,
     pub(crate) missing: MissingAddresses,
 }
@@ -76,17 +79,32 @@ impl Kernel {
         self.vips.get(&ip).copied()
     }
 
-    /// The groups that a report of the kernel about `ip` may change.
-    pub(crate) fn groups_of(&self, host: &Host, ip: IpAddr) -> GroupRange {
-        let owner = self.group_of_address(ip).filter(|_| !self.has_no_group(host, ip));
-        owner.map_or(EVERY_GROUP, |(id, _)| id..=id)
+    /// The groups that a report of the kernel about `address` may change.
+    pub(crate) fn groups_of(&self, host: &Host, address: &KernelAddress) -> GroupRange {
+        match self.group_of_address(address.ip) {
+            Some((id, _)) if !self.has_no_group(host, address.ip) => id..=id,
+            None if !address.ours && !affects_groups(host, address) => NO_GROUP,
+            Some(_) | None => EVERY_GROUP,
+        }
     }
 
-    /// When the next address must be announced.
+    /// When the next address must be announced, or the interfaces be looked up.
     pub(crate) fn deadline(&self, host: &Host) -> Option<Instant> {
-        let at = host.groups().values().filter_map(|g| g.addresses.announce_at()).min()?;
+        let mut announce_at =
+            host.groups().values().filter_map(|g| g.addresses.announce_at()).min();
         let AnnounceRate { window_start, sent } = self.announce_rate;
-        Some(if sent >= ANNOUNCE_LIMIT { at.max(window_start + ANNOUNCE_WINDOW) } else { at })
+        if sent >= ANNOUNCE_LIMIT {
+            announce_at = announce_at.map(|at| at.max(window_start + ANNOUNCE_WINDOW));
+        }
+        announce_at.into_iter().chain(self.burst.deadline()).min()
+    }
+
+    /// A report of the kernel may have changed the interface of a group.
+    fn request_lookup(&mut self, host: &mut Host, now: Instant) {
+        // The end of a resynchronisation brings one lookup for all its reports.
+        if host.links.is_resyncing() || self.burst.admit(now) {
+            host.request_refresh();
+        }
     }
 
     /// Remembers the virtual addresses that are present, because the next file may not have them.
@@ -135,6 +153,23 @@ impl Kernel {
         self.announce_rate.sent = ANNOUNCE_LIMIT - allowance;
     }
 
+    /// Takes a new or changed interface. Returns the groups that have changed before any lookup.
+    pub(crate) fn link(&mut self, host: &mut Host, now: Instant, link: Link) -> GroupRange {
+        // Clients still send to the old hardware address, for example after a change in a bond.
+        let has_new_mac = host.links.get(link.index).is_some_and(|known| known.mac != link.mac);
+        if has_new_mac {
+            let is_there =
+                |g: &&mut Group| g.addresses.slots().iter().any(|s| s.spec.index == link.index);
+            host.groups_mut(&EVERY_GROUP)
+                .filter(is_there)
+                .for_each(|group| group.addresses.announce_again(now));
+        }
+
+        host.links.link(link);
+        self.request_lookup(host, now);
+        if has_new_mac { EVERY_GROUP } else { NO_GROUP }
+    }
+
     pub(crate) fn link_gone(
         &mut self,
         host: &mut Host,
@@ -148,7 +183,7 @@ impl Kernel {
         for group in host.groups_mut(&EVERY_GROUP) {
             group.addresses.interface_gone(index);
         }
-        host.request_refresh();
+        self.request_lookup(host, now);
     }
 
     pub(crate) fn address(
@@ -166,7 +201,7 @@ impl Kernel {
             self.missing.appear(now, address);
             self.forget_missing(host, now, out);
             if affects_groups(host, &address) {
-                host.request_refresh();
+                self.request_lookup(host, now);
             }
             self.sweep(host, address, out);
             return;
@@ -248,7 +283,7 @@ impl Kernel {
     ) {
         let Some(&(id, slot)) = self.vips.get(&address.ip) else {
             if affects_groups(host, &address) {
-                host.request_refresh();
+                self.request_lookup(host, now);
             }
             return;
         };
@@ -485,7 +520,7 @@ impl Kernel {
         now: Instant,
         out: &mut Vec<Action>,
     ) -> bool {
-        if host.lease_mut().is_some_and(Lease::take_addresses_added) {
+        if host.lease_mut().is_some_and(Lease::take_addresses_added) | self.burst.take_due(now) {
             host.request_refresh();
         }
         let is_due = !host.links.is_resyncing() && host.take_refresh_request();
@@ -529,19 +564,6 @@ impl Kernel {
             out.push(Action::GuardAddresses(guarded));
         }
     }
-}
-
-pub(crate) fn link(host: &mut Host, now: Instant, link: Link) {
-    // Clients still send to the old hardware address, for example after a change in a bond.
-    if host.links.get(link.index).is_some_and(|known| known.mac != link.mac) {
-        let is_there =
-            |g: &&mut Group| g.addresses.slots().iter().any(|s| s.spec.index == link.index);
-        host.groups_mut(&EVERY_GROUP)
-            .filter(is_there)
-            .for_each(|group| group.addresses.announce_again(now));
-    }
-    host.links.link(link);
-    host.request_refresh();
 }
 
 /// The group of an address. While the address moves to another group, both.

@@ -86,6 +86,19 @@ impl Lookout {
         }
     }
 
+    /// Whether an answer of the holder is overdue or missing.
+    pub(super) fn has_doubt(&self) -> bool {
+        let mut asked = self.sample.iter().filter_map(|(ip, _)| self.addresses.get(ip));
+        asked.any(WatchedAddress::is_in_doubt)
+            || self.sighting.is_some_and(|(seen, _)| seen.finding.is_silent())
+    }
+
+    /// Whether a round may be left out: the holder has answered, or there is none to ask.
+    pub(super) fn may_rest(&self) -> bool {
+        let has_answered = self.sighting.is_some_and(|(seen, _)| seen.finding == Finding::Answered);
+        self.holder.is_none() || has_answered && !self.sample.is_empty()
+    }
+
     /// Takes the settings of a new file.
     pub(super) fn configure(&mut self, port: Option<u16>, has: impl Fn(&IpAddr) -> bool) {
         if self.ports.service() != port {

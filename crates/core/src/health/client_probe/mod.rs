@@ -67,9 +67,14 @@ use vacancy::Vacancy;
 const MAX_SAMPLE: usize = 8;
 /// How many in all. With more groups than that, each has a sample of one or two.
 const MAX_ADDRESSES: usize = 64;
+/// While all holders answer, so many groups are asked in a round, and the next ones in the next round.
+const MAX_GROUPS: usize = 32;
 /// So many groups are asked at once, and the next ones after a pause, so that votes never wait.
 const BURST: usize = 16;
 const BURST_PAUSE: Duration = Duration::from_millis(20);
+/// If no neighbour is known after this time, the kernel is asked for one only once in so many rounds.
+const LONELY_AFTER: Duration = Duration::from_secs(10);
+const LONELY_ROUNDS: usize = 5;
 /// A timer that is this late shows that this host has paused.
 const PAUSE: Duration = Duration::from_millis(300);
 
@@ -86,6 +91,8 @@ struct GroupProbe {
     /// The interfaces of its addresses.
     interfaces: BTreeSet<IfIndex>,
     round_at: Option<Instant>,
+    /// Whether this round only repeats the last finding, because other groups have their turn.
+    is_resting: bool,
     /// Since when the last holder was known, at the last round.
     holder_since: Option<Instant>,
     /// Whether an event has said that the holder does not answer.
@@ -104,6 +111,8 @@ pub(crate) struct ClientProbe {
     /// What the other nodes were told last about each network.
     presences: Vec<Presence>,
     round_at: Instant,
+    /// The number of rounds so far.
+    rounds: usize,
     /// When the open ports of this host may be listed again.
     list_ports_at: Instant,
     /// A report or an answer may have changed the networks or the reachability of this host.
@@ -114,6 +123,11 @@ pub(crate) struct ClientProbe {
 impl ClientProbe {
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.due
+    }
+
+    /// Whether [`ClientProbe::update`] has work before its deadline.
+    pub(crate) fn has_news(&self) -> bool {
+        self.has_news
     }
 
     /// Takes an event of the probe's socket. Returns whether [`ClientProbe::update`] has work.
@@ -185,6 +199,7 @@ impl ClientProbe {
                 vacancy: Vacancy::default(),
                 interfaces: BTreeSet::new(),
                 round_at: None,
+                is_resting: false,
                 holder_since: None,
                 is_logged: false,
             });
@@ -339,10 +354,20 @@ impl ClientProbe {
 
     fn begin_round(&mut self, host: &Host, kernel: &Kernel, now: Instant) {
         self.round_at = now.next_multiple(INTERVAL);
-        let mut at = now;
+        self.rounds = self.rounds.wrapping_add(1);
+        let turn = self.rounds % self.groups.len().div_ceil(MAX_GROUPS).max(1);
+        // A fault of the holder usually hits all its groups.
+        let has_doubt = self.groups.values().any(|group| group.lookout.has_doubt());
+
+        let (mut at, mut asked) = (now, 0_usize);
         for (place, (id, group)) in self.groups.iter_mut().enumerate() {
-            if place > 0 && place.is_multiple_of(BURST) {
-                at += BURST_PAUSE;
+            let has_turn = has_doubt || place / MAX_GROUPS == turn;
+            group.is_resting = !has_turn && group.lookout.may_rest();
+            if !group.is_resting {
+                if asked > 0 && asked.is_multiple_of(BURST) {
+                    at += BURST_PAUSE;
+                }
+                asked += 1;
             }
             group.round_at = group.round_at.or(Some(at));
             group.interfaces = layout::addresses(host, *id).map(|(_, index)| index).collect();
@@ -393,7 +418,10 @@ impl ClientProbe {
                 network.ask_all(now, arp, out);
             }
             network.repeat(now, arp, out);
-            if is_round && network.needs_neighbours() {
+            // Where nobody else has shown up so far, a look in every round would only cost time.
+            let is_lonely = !network.has_neighbour() && now >= network.since() + LONELY_AFTER;
+            let may_list = !is_lonely || self.rounds.is_multiple_of(LONELY_ROUNDS);
+            if is_round && may_list && network.needs_neighbours() {
                 out.push(Action::ListNeighbours(*index));
             }
             let mut others = host.others().map(|node| &host.config().nodes[node.index()].name);
@@ -455,8 +483,10 @@ impl ClientProbe {
         let can_judge = !differs && !group.is_draining();
         let holder = host.active_node(now, group).filter(|name| name != host.name() && can_judge);
         let (hash, lookout) = (holder.as_deref().map(name_hash), &mut probe.lookout);
-        let is_round = probe.round_at.take_if(|at| now >= *at).is_some() | lookout.set_holder(hash);
-        if let Some(hash) = hash.filter(|_| is_round) {
+        let is_new_holder = lookout.set_holder(hash);
+        let is_round = probe.round_at.take_if(|at| now >= *at).is_some() || is_new_holder;
+        let is_asking = is_new_holder || is_round && !probe.is_resting;
+        if let Some(hash) = hash.filter(|_| is_asking) {
             let others = self.reports.sightings(now, lookout.group(), hash).map(|s| s.sighting);
             let suspects: Vec<IpAddr> =
                 others.filter(|s| s.finding.is_silent()).map(|s| s.address).collect();
@@ -467,7 +497,7 @@ impl ClientProbe {
         let is_new = lookout.ask(
             now,
             &mut self.networks,
-            (is_round, probe.reachability.is_cut_off()),
+            (is_asking, probe.reachability.is_cut_off()),
             arp,
             out,
         );

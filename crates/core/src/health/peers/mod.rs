@@ -328,6 +328,11 @@ impl PeerHealth {
         }
     }
 
+    /// Whether [`PeerHealth::inform_groups`] has work.
+    pub(crate) fn has_news(&self) -> bool {
+        self.has_news
+    }
+
     /// Tells each group which checks pass on another node, and where its proxy still runs. Returns
     /// whether a group may have changed.
     pub(crate) fn inform_groups(

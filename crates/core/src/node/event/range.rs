@@ -6,7 +6,7 @@ use vipd_formats::types::GroupId;
 
 /// The smallest range with all these groups.
 pub(crate) fn range_of<'a>(ids: impl Iterator<Item = &'a GroupId>) -> GroupRange {
-    let empty = (GroupId::NONE, GroupId::FIRST);
+    let empty = NO_GROUP.into_inner();
     let (first, last) = ids.fold(empty, |(first, last), id| (first.min(*id), last.max(*id)));
     first..=last
 }
@@ -16,6 +16,7 @@ pub(crate) fn range_of<'a>(ids: impl Iterator<Item = &'a GroupId>) -> GroupRange
 pub(crate) type GroupRange = RangeInclusive<GroupId>;
 
 pub(crate) const EVERY_GROUP: GroupRange = GroupId::FIRST..=GroupId::NONE;
+pub(crate) const NO_GROUP: GroupRange = GroupId::NONE..=GroupId::FIRST;
 
 /// The bounds for a map of groups; the range may be empty.
 pub(crate) fn within(range: &GroupRange) -> (Bound<GroupId>, Bound<GroupId>) {

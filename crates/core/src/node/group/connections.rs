@@ -35,6 +35,11 @@ impl Group {
         self.connections.leave(now, why, self.can_suspend());
     }
 
+    /// Whether this host keeps the connections of a lease that has lapsed.
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.connections.suspended_until().is_some()
+    }
+
     /// Records when another node last reported that it holds the group.
     pub(crate) fn observe_successor(
         &mut self,
@@ -42,7 +47,7 @@ impl Group {
         reported_at: Option<Instant>,
         out: &mut Out<'_>,
     ) {
-        if self.connections.suspended_until().is_some() {
+        if self.is_suspended() {
             self.connections.observe_successor(now, reported_at);
             self.settle_connections(now, out);
         }

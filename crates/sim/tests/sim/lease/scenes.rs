@@ -929,3 +929,13 @@ fn lost_votes(world: &mut World) {
     world.repair();
     world.check_recovery();
 }
+
+#[test]
+fn no_step_leaves_work_for_another_group() {
+    for seed in crate::seeds::selected(100, 1000) {
+        let mut world = World::new(seed, shape(Scene::RandomFaults, seed), Mutant::None, false);
+        world.hosts.iter_mut().for_each(|host| host.checks_steps = true);
+        random_faults(&mut world, &mut [0; KINDS]);
+        assert_eq!(world.oracle.violation, None, "seed {seed}");
+    }
+}
