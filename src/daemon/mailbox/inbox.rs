@@ -92,14 +92,13 @@ pub(crate) async fn notify_watchdog(inboxes: Vec<Inbox>, patience: impl Fn() -> 
         guard = tokio::task::spawn_blocking(HangGuard::start).await.ok().and_then(Result::ok);
     }
 
-    let mut interval = tokio::time::interval(watchdog.period());
     while !notify::is_stopping() {
-        interval.tick().await;
         if let Some(answered) = ping(&inboxes).await {
             watchdog.ping(answered, clock::now(), patience());
             if let Some(guard) = &guard {
                 guard.feed(Watchdog::hang_limit(patience()));
             }
         }
+        clock::next_period(watchdog.period()).await;
     }
 }

@@ -39,6 +39,11 @@ const GOLDEN: u32 = 0x9e37_79b9;
 const SLOTS: u32 = 10;
 const LONGEST_SLOT: Duration = Duration::from_millis(100);
 
+/// In a file with at most so many checks, those that pass run with the host's other periodic work, whose
+/// phase differs from host to host. Each wake-up costs more than a usual check does.
+const FEW: usize = 8;
+const TICK: Duration = Duration::from_secs(1);
+
 /// How often a check is tried until it passes in a boot.
 const BOOT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -65,6 +70,7 @@ impl Drop for Running {
 /// What the task of a check and its owner share.
 #[derive(Debug, Default)]
 struct Shared {
+    is_one_of_few: bool,
     run_now_requested: AtomicBool,
     wake: Notify,
     /// See [`Config::check_patience`]. The check keeps its verdict when this changes.
@@ -114,7 +120,8 @@ impl Checks {
 
     fn start(&self, check: config::Check, config: &Config) -> Running {
         let prober = Prober::in_file(&check, config);
-        let shared = Arc::<Shared>::default();
+        let shared =
+            Arc::new(Shared { is_one_of_few: config.checks.len() <= FEW, ..Shared::default() });
 
         let boot = Arc::clone(&self.boot);
         let inbox = self.inbox.clone();
@@ -223,8 +230,13 @@ async fn run(
         }
 
         draw = draw.wrapping_add(GOLDEN);
+        let (now, interval) = (clock::now(), runs.pause());
+        let joins_tick =
+            shared.is_one_of_few && passed == Some(true) && interval.subsec_nanos() == 0;
+        let pause =
+            if joins_tick { until_tick(now, interval) } else { until_next(now, interval, draw) };
         tokio::select! {
-            () = sleep(until_next(clock::now(), runs.pause(), draw)) => {}
+            () = sleep(pause) => {}
             () = shared.wake.notified() => {}
             () = prober.changed() => {}
         }
@@ -241,6 +253,11 @@ fn until_next(now: Instant, interval: Duration, draw: u32) -> Duration {
     Duration::from_nanos(pause + slot / 2 - over)
 }
 
+/// The pause to the last tick that is at most an eighth of a second after the interval.
+fn until_tick(now: Instant, interval: Duration) -> Duration {
+    (now + interval + TICK / 8).before(TICK).next_multiple(TICK).since(now)
+}
+
 fn nanos(of: Duration) -> u64 {
     u64::try_from(of.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -248,6 +265,14 @@ fn nanos(of: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_run_joins_the_tick_and_then_keeps_its_interval() {
+        let at = |ms: u64| Instant::from_nanos(ms * 1_000_000);
+        for (ended, next) in [(7002, 9000), (7600, 9000), (7999, 10_000)] {
+            assert_eq!(at(ended) + until_tick(at(ended), 2 * TICK), at(next));
+        }
+    }
 
     #[test]
     fn runs_start_at_common_points_about_an_interval_apart() {

@@ -88,7 +88,8 @@ pub fn read_no_link(path: &Path, longest: u64) -> io::Result<Vec<u8>> {
 }
 
 fn read_all(file: File, longest: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
+    // Files in /proc have no size, and would be read in many small pieces.
+    let mut bytes = Vec::with_capacity(4096);
     file.take(longest + 1).read_to_end(&mut bytes)?;
     if u64::try_from(bytes.len()).is_ok_and(|length| length <= longest) {
         Ok(bytes)
