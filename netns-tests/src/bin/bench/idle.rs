@@ -1,4 +1,4 @@
-//! What daemons cost while nothing happens.
+//! What daemons with fast times cost while nothing happens.
 
 use std::time::Duration;
 
@@ -8,9 +8,7 @@ use netns_tests::{Result, Stamp, pause};
 use crate::bed::{BACKUP, Bed, HOLDER};
 use crate::measure::{PERCENT, Samples, Table};
 use crate::progress::Progress;
-use crate::setting::Setting::{
-    self, Keepalived, Lease, PatientLease, PatientPair, ShortLease, Vrrp,
-};
+use crate::setting::Setting::{self, Lease, ShortLease, Vrrp};
 use crate::setting::Size;
 
 /// Number of measurements of processor time; their median is the result.
@@ -27,16 +25,15 @@ pub(crate) struct Costs {
     pss: Samples<(Setting, (Size, usize))>,
 }
 
-/// Measures the daemons of all settings with one group.
+/// Measures the daemons of the quick settings with one group.
 pub(crate) fn measure(chosen: &[Setting], window: Duration, progress: &Progress) -> Result<Table> {
     progress.show("idle: starting the hosts");
-    let settings = Setting::QUICK.into_iter().chain(Setting::PATIENT);
-    let wanted: Vec<_> = settings.map(|setting| (setting, Size::ONE)).collect();
+    let wanted = Setting::QUICK.map(|setting| (setting, Size::ONE));
     let mut beds = Bed::start_all(&wanted, chosen)?;
     let costs = costs(&mut beds, window, "idle", progress)?;
 
     let mut rows = Vec::new();
-    for setting in [PatientPair, PatientLease, Lease, Vrrp, ShortLease] {
+    for setting in [Lease, Vrrp, ShortLease] {
         for (index, role) in ROLES {
             let key = (Size::ONE, index);
             let cpu = costs.cpu.row(&format!("CPU, {role}"), PERCENT, setting, key);
@@ -49,16 +46,7 @@ pub(crate) fn measure(chosen: &[Setting], window: Duration, progress: &Progress)
             rows.push(costs.wake_ups.row(&format!("wake-ups, {role}"), "a second", setting, key));
         }
     }
-    for (index, role) in ROLES {
-        let theirs = costs.cpu.of((Keepalived, (Size::ONE, HOLDER)));
-        let row = costs.cpu.row(&format!("CPU, {role}"), PERCENT, PatientLease, (Size::ONE, index));
-        let tolerated = if index == HOLDER { 9.0 } else { 6.0 };
-        rows.push(row.against("keepalived 100 ms, holder", theirs).target(1.0).tolerate(tolerated));
-    }
 
-    for setting in [PatientPair, PatientLease] {
-        rows.push(costs.rss.row("memory, holder", "MiB RSS", setting, (Size::ONE, HOLDER)));
-    }
     for setting in [Lease, Vrrp] {
         let key = (Size::ONE, HOLDER);
         rows.push(

@@ -9,10 +9,13 @@ mod bed;
 mod busy;
 mod checks;
 mod connections;
+mod cost;
 mod disturbances;
 mod files;
 mod groups;
 mod idle;
+mod installed;
+mod interfaces;
 mod measure;
 mod outages;
 mod packets;
@@ -43,7 +46,8 @@ struct Arguments {
     /// Number of runs of each disturbance
     #[arg(long, default_value_t = 5, value_name = "N")]
     runs: usize,
-    /// Also measure the vipd in this directory, in the parts `disturbances`, `packets` and `connections`
+    /// Also measure the vipd in this directory, in the parts `disturbances`, `packets` and `connections`;
+    /// the part `cost` needs its package there, too, as vipd.deb
     #[arg(long, value_name = "DIRECTORY", value_parser = vipd_in)]
     before: Option<PathBuf>,
     /// Seconds for each of the five measurements of processor time
@@ -58,7 +62,7 @@ struct Arguments {
     /// Measure only these programs or parts, separated by commas
     #[arg(long, value_delimiter = ',')]
     only: Vec<Only>,
-    /// Also measure the parts `repairs`, `voters` and `checks`
+    /// Also measure the parts `interfaces`, `repairs`, `voters` and `checks`
     #[arg(long)]
     all: bool,
     /// Instead, count the needless moves while all cores are busy for this time
@@ -86,7 +90,9 @@ enum Only {
     Power,
     /// Connections cut by pauses, loss, a full link, a firewall reload, a restart and a crash
     Disturbances,
-    /// Processor time, wake-ups and memory with one group
+    /// What the package costs with the file of `vipctl init`, beside keepalived with its script
+    Cost,
+    /// Processor time, wake-ups and memory with one group and fast times
     Idle,
     /// Processor time of a small packet, and requests a second through HAProxy
     Packets,
@@ -96,6 +102,8 @@ enum Only {
     Groups,
     /// Reloads, takeovers and processor time with thousands of addresses
     Addresses,
+    /// The start on a host with thousands of interfaces
+    Interfaces,
     /// The address is deleted, or the daemon is killed
     Repairs,
     /// Processor time with seven nodes
@@ -123,13 +131,15 @@ impl Arguments {
         let usual = [
             Only::Outages,
             Only::Disturbances,
+            Only::Cost,
             Only::Idle,
             Only::Packets,
             Only::Connections,
             Only::Groups,
             Only::Addresses,
         ];
-        let all = usual.into_iter().chain([Only::Repairs, Only::Voters, Only::Checks]);
+        let all =
+            usual.into_iter().chain([Only::Interfaces, Only::Repairs, Only::Voters, Only::Checks]);
         let named: Vec<Only> =
             all.clone().chain([Only::Power]).filter(|part| self.only.contains(part)).collect();
         if named.is_empty() {
@@ -183,6 +193,8 @@ fn measure(arguments: &Arguments) -> Vec<Result<Table>> {
                 results.extend(disturbances::measure(&settings, arguments.runs, before, &progress));
                 continue;
             }
+            Only::Cost => cost::measure(window, before, &progress),
+            Only::Interfaces => interfaces::measure(&progress),
             Only::Idle => idle::measure(&settings, window, &progress),
             Only::Packets => packets::measure(&builds, &progress),
             Only::Connections => connections::measure(&builds, &progress),
