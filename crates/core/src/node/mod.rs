@@ -225,10 +225,7 @@ impl Node {
             Event::Done(task, result) => touched = self.on_done(now, task, result, out),
             Event::Proxy(id, event) => self.on_proxy_event(now, id, &event, out),
             Event::Peer(from, message) => {
-                touched = self.on_message(now, from, &message, out);
-                if touched.is_empty() && !expired && self.is_routine(&message) {
-                    return self.finish_actions(now, &touched, out);
-                }
+                return self.step_message(now, from, &message, expired, out);
             }
             Event::Record(from, message) => {
                 host.with_lease(out, |lease, out| lease.receive_record(now, from, *message, out));
@@ -265,6 +262,25 @@ impl Node {
             Event::Reload(config, secrets) => self.reload(now, config, &secrets, out),
         }
         self.finish_step(now, if expired { EVERY_GROUP } else { touched }, out);
+    }
+
+    /// The step for a message of another voter. `expired` says whether a lease has just ended.
+    fn step_message(
+        &mut self,
+        now: Instant,
+        from: VoterIx,
+        message: &Message,
+        expired: bool,
+        out: &mut Vec<Action>,
+    ) {
+        let touched = self.on_message(now, from, message, out);
+        if expired {
+            self.finish_step(now, EVERY_GROUP, out);
+        } else if touched.is_empty() && self.is_routine(message) {
+            self.finish_actions(now, &touched, out);
+        } else {
+            self.finish_step(now, touched, out);
+        }
     }
 
     /// The current state of this node.

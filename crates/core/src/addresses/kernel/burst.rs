@@ -8,8 +8,8 @@ use std::time::Duration;
 use vipd_formats::types::Instant;
 
 /// So many reports within a window get a lookup each. The others share one at its end.
-const PROMPT_REPORTS: u32 = 8;
-const WINDOW: Duration = Duration::from_millis(50);
+const PROMPT_REPORTS: u32 = 16;
+const WINDOW: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub(super) struct Burst {
@@ -49,7 +49,7 @@ mod tests {
     #[test]
     fn a_thousand_reports_cause_few_lookups_and_the_last_is_not_forgotten() {
         let (mut burst, now) = (Burst::default(), Instant::BOOT + WINDOW);
-        assert_eq!((0..1000).filter(|_| burst.admit(now)).count(), 8);
+        assert_eq!((0..1000).filter(|_| burst.admit(now)).count(), 16);
 
         assert_eq!(burst.deadline(), Some(now + WINDOW));
         assert!(!burst.take_due(now) && burst.take_due(now + WINDOW));
