@@ -15,7 +15,8 @@ fn the_holder_gets_interfaces_and_an_upgrade(label: &str, count: usize) -> Resul
     let is_covered = format!("vipctl status --all | grep -q 'covers {} interfaces'", count + 2);
 
     for hundred in 0..count / 100 {
-        let pair = |n| format!("link add a{hundred}x{n} up type veth peer name b{hundred}x{n}\n");
+        let pair =
+            |n| format!("link add a{hundred}x{n} group 1 up type veth peer name b{hundred}x{n}\n");
         site.hosts[holder].ip(&(0..50).map(pair).collect::<Vec<_>>().concat())?;
         request(&connection, 5 * SECOND).expect("an answer while interfaces appear");
     }
@@ -27,6 +28,9 @@ fn the_holder_gets_interfaces_and_an_upgrade(label: &str, count: usize) -> Resul
     request(&connection, 5 * SECOND).expect("an answer after the upgrade");
     assert_eq!((site.holder(), site.changes()), (Some(holder), changes));
     assert_eq!(machine.sh("journalctl -u vipd | grep -c 'status=24/XCPU' || true").trim(), "0");
+
+    // Otherwise the kernel removes them later, and holds its lock while the next test begins.
+    site.hosts[holder].run_for(&["ip", "link", "del", "group", "1"], 300 * SECOND)?;
     Ok(())
 }
 

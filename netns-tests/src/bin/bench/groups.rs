@@ -23,7 +23,7 @@ pub(crate) fn measure(chosen: &[Setting], window: Duration, progress: &Progress)
         let name = format!("CPU, {} groups, {role}", MANY.groups);
         let row = |setting| cpu.row(&name, PERCENT, setting, (MANY, index));
         let few = cpu.of((Lease, (FEW, index)));
-        let (with_lease, with_vrrp) = if index == HOLDER { (5.0, 2.0) } else { (15.0, 7.5) };
+        let (with_lease, with_vrrp) = if index == HOLDER { (3.1, 1.6) } else { (9.0, 3.4) };
         rows.push(row(Lease).target(1.0).tolerate(with_lease));
         rows.push(row(Lease).against(&format!("{} groups", FEW.groups), few).target(GROWTH));
         rows.push(row(Vrrp).target(1.0).tolerate(with_vrrp));

@@ -38,9 +38,10 @@ pub(crate) fn measure(chosen: &[Setting], window: Duration, progress: &Progress)
             let key = (Size::ONE, index);
             let cpu = costs.cpu.row(&format!("CPU, {role}"), PERCENT, setting, key);
             rows.push(match (setting, index) {
-                (Lease, HOLDER) => cpu.target(3.0).tolerate(13.0),
-                (Lease, _) => cpu.target(3.0).tolerate(22.0),
-                (Vrrp, _) => cpu.target(1.0).tolerate(8.0),
+                (Lease, HOLDER) => cpu.target(3.0).tolerate(11.3),
+                (Lease, _) => cpu.target(3.0).tolerate(20.0),
+                (Vrrp, HOLDER) => cpu.target(1.0).tolerate(6.6),
+                (Vrrp, _) => cpu.target(1.0).tolerate(7.6),
                 _ => cpu,
             });
             rows.push(costs.wake_ups.row(&format!("wake-ups, {role}"), "a second", setting, key));

@@ -12,6 +12,7 @@ use crate::progress::Progress;
 const COUNTS: [usize; 3] = [20, 200, 2000];
 /// The most processor time for a start, in seconds.
 const LIMIT: f64 = 2.0;
+const PATIENCE: Duration = Duration::from_mins(5);
 
 #[derive(Clone, Copy)]
 enum Kind {
@@ -32,12 +33,15 @@ pub(crate) fn measure(progress: &Progress) -> Result<Table> {
 
             let began = Stamp::now();
             installed.machines[HOLDER].sh("systemctl start vipd");
-            wait_until("the address on hap1", Duration::from_mins(5), || installed.is_served())?;
+            wait_until("the address on hap1", PATIENCE, || installed.is_served())?;
             let took = Stamp::now().since(began).as_secs_f64();
 
             let cpu = installed.usage(HOLDER)?.cpu.as_secs_f64();
             rows.push(Measure::new(&format!("{count} {name}: CPU"), "s", vec![cpu]).limit(LIMIT));
             rows.push(Measure::new(&format!("{count} {name}: time"), "s", vec![took]));
+
+            // Otherwise the kernel removes them later, and holds its lock while the next hosts are made.
+            installed.hosts[HOLDER].run_for(&["ip", "link", "del", "group", "1"], PATIENCE)?;
         }
     }
     Ok(Table::new("The start of a pair's first host, until it serves", rows))
@@ -49,7 +53,7 @@ fn commands(kind: Kind, count: usize) -> String {
     let mut commands =
         vec!["link add bra type bridge".to_owned(), "link add brb type bridge".to_owned()];
     for n in 0..count / 2 {
-        commands.push(format!("link add a{n} type veth peer name b{n}"));
+        commands.push(format!("link add a{n} group 1 type veth peer name b{n}"));
         for end in ["a", "b"] {
             commands.push(match kind {
                 Kind::Plain => format!("link set {end}{n} up"),

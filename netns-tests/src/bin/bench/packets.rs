@@ -61,7 +61,7 @@ pub(crate) fn measure(builds: &[Program], progress: &Progress) -> Result<Table> 
     add(what, "ns of CPU", round_trips(&sites, own)?, |row| row);
     progress.show("packets: requests through HAProxy");
     add("requests through HAProxy", RATE, request_rates(&sites)?, |row| {
-        row.floor(0.99).tolerate(0.85)
+        row.floor(0.99).tolerate(0.95)
     });
     sites.iter_mut().try_for_each(Site::check)?;
     Ok(Table::new(title, rows))
