@@ -224,9 +224,7 @@ impl Node {
             Event::ResyncEnd => self.kernel.resync_end(host, now, out),
             Event::Done(task, result) => touched = self.on_done(now, task, result, out),
             Event::Proxy(id, event) => self.on_proxy_event(now, id, &event, out),
-            Event::Peer(from, message) => {
-                return self.step_message(now, from, &message, expired, out);
-            }
+            Event::Peer(from, told) => return self.step_message(now, from, &told, expired, out),
             Event::Record(from, message) => {
                 host.with_lease(out, |lease, out| lease.receive_record(now, from, *message, out));
             }
