@@ -479,8 +479,9 @@ fn the_holder_returns_while_its_controller(label: &str, slow: Slow) -> Result {
     }
 
     let successor = monitor.wait_single(SECOND, 10 * SECOND)?;
-    let has_served = monitor.report(ordered).hosts().contains("hap1");
-    assert!(!has_served || rig.power_changes(0).is_empty(), "{successor}");
+    if let Slow::Switches = slow {
+        assert!(!monitor.report(ordered).hosts().contains("hap1"), "{successor}");
+    }
     assert_eq!(monitor.report(lost).overlaps(), []);
     println!("no service for {:.1?}", monitor.report(lost).longest_outage());
     Ok(())

@@ -57,10 +57,13 @@ fn neither_node_says_that_nobody_serves_while_the_holder_does() -> Result {
 }
 
 /// Two nodes whose controllers have begun to say "off" for hosts that run. Returns the holder, too.
-fn pair_with_false_controllers(label: &str) -> Result<(FencedCluster, usize, ServiceMonitor)> {
+fn pair_with_false_controllers(
+    label: &str,
+    device: &str,
+) -> Result<(FencedCluster, usize, ServiceMonitor)> {
     let waits = format!("{SHORT_WAITS}check = \"10m\"\n");
     let (mut rig, holder, monitor) =
-        FencedCluster::started(label, 2, Safety::LeaseFence, "attempts = 1", &waits)?;
+        FencedCluster::started(label, 2, Safety::LeaseFence, device, &waits)?;
     // The regular check at the start would find the devices broken.
     wait_until("an answer of each device", 30 * SECOND, || {
         let texts =
@@ -73,7 +76,7 @@ fn pair_with_false_controllers(label: &str) -> Result<(FencedCluster, usize, Ser
 
 #[test]
 fn after_a_false_off_the_earlier_holder_gives_way_when_the_nodes_hear_each_other() -> Result {
-    let (rig, old, monitor) = pair_with_false_controllers("falseoff")?;
+    let (rig, old, monitor) = pair_with_false_controllers("falseoff", FAST_DEVICE)?;
     let new = 1 - old;
     rig.cluster.hosts[old].cut_between(&rig.cluster.hosts[new])?;
     wait_until("two holders", 30 * SECOND, || Ok(rig.cluster.holders()?.len() == 2))?;
@@ -85,7 +88,8 @@ fn after_a_false_off_the_earlier_holder_gives_way_when_the_nodes_hear_each_other
 
 #[test]
 fn an_off_that_comes_when_the_other_node_is_heard_again_takes_nothing_from_it() -> Result {
-    let (mut rig, old, monitor) = pair_with_false_controllers("lateoff")?;
+    // The agent must outlast the pause of its controller.
+    let (mut rig, old, monitor) = pair_with_false_controllers("lateoff", "attempts = 1")?;
     let new = 1 - old;
     rig.bmcs[new].process.freeze()?;
     rig.cluster.hosts[old].cut_between(&rig.cluster.hosts[new])?;
