@@ -68,7 +68,8 @@ fn every_host_reports_the_same_cause_of_a_move_also_after_a_restart() -> Result 
     let known = moves(&mut cluster, rest)?;
     cluster.kill(rest);
     cluster.start(rest)?;
-    let mut kept = || Ok(moves(&mut cluster, rest)? == known);
+    // The last holder has no majority meanwhile, so a further move may follow.
+    let mut kept = || Ok(moves(&mut cluster, rest)?.starts_with(&known));
     wait_until("the history of before the restart", 10 * SECOND, &mut kept).map(drop)
 }
 
