@@ -159,6 +159,7 @@ impl Single {
 }
 
 #[test]
+#[ignore = "takes long with the others: make test-slow"]
 fn a_hung_daemon_ends_its_container_and_its_address_goes_away() -> Result {
     let mut single = Single::start("hung")?;
     let container = &mut single.container;
@@ -175,6 +176,7 @@ fn a_hung_daemon_ends_its_container_and_its_address_goes_away() -> Result {
 }
 
 #[test]
+#[ignore = "takes long with the others: make test-slow"]
 fn checks_scripts_and_agents_that_cannot_work_are_named_before_they_move_anything() -> Result {
     let cluster = ThreeNodes::new("blind", Kind::Lease)?.with_lease(Some(5 * SECOND));
     let (image, file) = (unpack_image(cluster.lab.dir())?, configure(&cluster, "")?);

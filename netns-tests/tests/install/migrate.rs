@@ -275,6 +275,7 @@ fn a_check_with_a_weight_stops_the_migration_unless_it_fails_under_keepalived_to
 }
 
 #[test]
+#[ignore = "takes long with the others: make test-slow"]
 fn what_would_harm_clients_or_root_is_refused_and_a_boot_is_no_fault() -> Result {
     let mut scene = Scene::boot("refused", 2, Proxy::Nginx)?;
     let [holder, backup] = &*scene.machines else { panic!("two hosts") };
@@ -362,6 +363,7 @@ fn a_service_only_on_the_holder_migrates_and_ipv6_prevents_a_half_undo() -> Resu
 }
 
 #[test]
+#[ignore = "takes long with the others: make test-slow"]
 fn keepalived_comes_back_if_vipd_cannot_start() -> Result {
     let scene = Scene::boot("broken", 2, Proxy::Haproxy)?;
     scene.machines.iter().for_each(unfriendly::allow_root_ssh);

@@ -62,6 +62,7 @@ fn an_unplugged_backup_mails_only_its_own_trouble() -> Result {
 }
 
 #[test]
+#[ignore = "takes long with the others: make test-slow"]
 fn hosts_that_reboot_together_say_so_before_and_after() -> Result {
     let (mut site, chats) = start("all-reboot", 2)?;
     thread::scope(|scope| {

@@ -140,6 +140,7 @@ fn wait_for_delay(machine: &Machine, seconds: u32) {
 }
 
 #[test]
+#[ignore = "takes long with the others: make test-slow"]
 fn a_removed_holder_drains_and_its_package_leaves_logind_as_it_was() -> Result {
     let site = Site::with("removed", 3, APPLICATIONS, "")?;
     let holder = site.holder().expect("a holder");

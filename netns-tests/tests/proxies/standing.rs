@@ -34,6 +34,7 @@ fn init_again(machine: &Machine, options: &str) -> String {
 }
 
 #[test]
+#[ignore = "takes long with the others: make test-slow"]
 fn a_unit_without_a_process_is_named_with_the_one_to_use() -> Result {
     let wrapper = "cd /etc/systemd/system; mkdir nginx.service.d
         printf '[Unit]\\nPartOf=web.service\\n' >nginx.service.d/part.conf

@@ -404,6 +404,7 @@ fn a_wrong_confirmation_ends_with_the_first_contact_and_the_audit_finds_it() -> 
 
 /// Its old record gives this host the only vote.
 #[test]
+#[ignore = "takes long with the others: make test-slow"]
 fn a_confirmed_host_that_could_not_store_the_new_record_does_not_use_the_old_one() -> Result {
     let mut cluster = ThreeNodes::new("oldera", Kind::Lease)?.with_short_voter_timeout();
     let disks = cluster.hosts.iter().map(Disk::state).collect::<Result<Vec<_>>>()?;

@@ -32,6 +32,7 @@ fn passes_with(story: &Story, packages: &[PathBuf]) -> Result {
 }
 
 #[test]
+#[ignore = "takes long with the others: make test-slow"]
 fn a_site_gives_up_port_80_and_later_its_proxy_hangs() -> Result {
     passes(&story(Nginx, &[TwoPorts], &[(GiveUpPort, All), (Hang, Holder)]))
 }
@@ -55,6 +56,7 @@ fn only_the_holder_gets_a_port_and_the_backup_is_preferred() -> Result {
 }
 
 #[test]
+#[ignore = "takes long with the others: make test-slow"]
 fn the_log_of_a_caching_nginx_stalls() -> Result {
     // The reload postpones the loader of the cache, whose work looks like an endless loop.
     passes(&story(Nginx, &[Cache], &[(Reload, Holder), (StallLog, Holder)]))
