@@ -206,7 +206,7 @@ impl Lease {
         // Do not wait for silent voters. Otherwise two candidates that share the remaining votes
         // would take turns in holding them until a timeout, and neither would win.
         let possible = self.heard(now).union(self.implied_votes(group));
-        let soon = self.terms.renewal_interval();
+        let soon = self.terms.quick_interval();
         let Some(group_lease) = self.group_leases.get_mut(&group) else { return };
         if round != group_lease.holder.last_round() || !group_lease.holder.is_requesting() {
             return;

@@ -10,7 +10,7 @@ use super::{GroupLease, Lease, LeaseKey};
 /// An urgent renewal is repeated after a quarter of what is left of the lease, within these limits.
 const URGENT_RENEWAL: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
 
-/// An unanswered renewal is repeated this often before the next one is due, but not sooner than this.
+/// An unanswered renewal is repeated this often in each quick interval, but not sooner than this.
 const ATTEMPTS: u32 = 4;
 const SHORTEST_RETRY: Duration = Duration::from_millis(2);
 /// The least time before a renewal out of turn, which packets of other machines can cause.
@@ -30,11 +30,14 @@ impl Lease {
         let (mut due, renew) = (self.renewal(at), self.terms.renew);
         if group_lease.renewal_due.0.is_some_and(|unanswered| at >= unanswered) {
             // Voters that are far away or overloaded get their usual time, instead of more requests.
-            let retry = (self.terms.renewal_interval() / ATTEMPTS).max(SHORTEST_RETRY);
+            let retry = (self.terms.quick_interval() / ATTEMPTS).max(SHORTEST_RETRY);
             due = due.min(at + retry.max(2 * group_lease.answer_time.0));
         }
         if let Some(since) = group_lease.urgent_since.0.filter(|since| at < *since) {
             due = due.min(since.max(at + OUT_OF_TURN_GAP));
+        }
+        if group_lease.doubted_at.0 > at {
+            due = due.min(at + self.terms.quick_interval());
         }
         // Under a new record with a longer lease, the gate may close before the next renewal, and
         // voters that adopt the record a moment later refuse at first.
@@ -74,12 +77,17 @@ impl Lease {
             .group_leases
             .iter()
             .map(|(group, group_lease)| self.group_lease_deadline(now, *group, group_lease));
-        group_leases.flatten().chain([self.heartbeat_at]).min()
+        group_leases.flatten().chain([self.next_report()]).min()
     }
 
     /// When this node next reports its state to every voter.
     pub fn heartbeat_at(&self) -> Instant {
         self.heartbeat_at
+    }
+
+    /// When this node next reports its state to any voter.
+    pub fn next_report(&self) -> Instant {
+        self.call_at.0.map_or(self.heartbeat_at, |at| at.min(self.heartbeat_at))
     }
 
     /// When [`Lease::decide`] is due for a group, if no message arrives before.

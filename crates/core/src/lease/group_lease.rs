@@ -145,6 +145,8 @@ pub struct GroupLease {
     pub(super) restraints: Restraints,
     /// A holder renews out of turn, until a request that it has sent since then is granted.
     pub(super) urgent_since: NotCompared<Option<Instant>>,
+    /// When this holder last heard that a voter is for another node.
+    pub(super) doubted_at: NotCompared<Instant>,
     /// The vote of this voter that another node had before this node took it, and did not release.
     pub(super) replaced: NotCompared<Option<Grant>>,
     /// When the next renewal is due, while this node holds the group.
@@ -199,6 +201,7 @@ impl GroupLease {
             pending: Pending::default(),
             restraints: Restraints::default(),
             urgent_since: NotCompared(None),
+            doubted_at: NotCompared(Instant::BOOT),
             renewal_due: NotCompared(None),
             granted_request: NotCompared::default(),
             answer_time: NotCompared::default(),
@@ -363,7 +366,7 @@ impl GroupLease {
         terms: &config::Lease,
         round_trip: Duration,
     ) -> Duration {
-        let usual = terms.renewal_interval();
+        let usual = terms.quick_interval();
         let quick = (terms.renew / 4).min(usual).max(SHORTEST_PATIENCE);
         let patience = if self.is_successor(now) { quick } else { usual };
         patience.max((2 * round_trip).min(terms.term))
@@ -419,8 +422,7 @@ impl GroupLease {
         let mut left: Vec<_> = self.denials.iter().map(|(_, left)| *left).collect();
         left.sort_unstable();
         let needed = majority.saturating_sub(voters).max(1);
-        let wait =
-            left.get(needed - 1).copied().unwrap_or(terms.renewal_interval()).min(terms.vote);
+        let wait = left.get(needed - 1).copied().unwrap_or(terms.quick_interval()).min(terms.vote);
         self.retry_at = now + if self.is_successor(now) { SUCCESSOR_RETRY } else { wait + SLACK };
         self.denials.clear();
     }

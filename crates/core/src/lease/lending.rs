@@ -185,9 +185,8 @@ impl Lease {
     /// Whether a voter has missed its last reports, but does not count as unreachable yet. A stop now
     /// would rely on its vote, and lend none.
     pub(crate) fn has_doubtful_voter(&self, now: Instant) -> bool {
-        let is_late =
-            |voter: VoterIx| !self.peers[voter.index()].is_alive(now, 2 * self.terms.heartbeat());
-        self.other_voters().any(|voter| self.is_alive(now, voter) && is_late(voter))
+        self.other_voters()
+            .any(|voter| self.is_alive(now, voter) && self.has_missed_reports(now, voter))
     }
 
     /// Until when another node than `to` has a vote of this voter; `None` if none has.

@@ -78,7 +78,8 @@ impl Lease {
                 changed = ChangedGroups::ALL;
             }
             for group in self.keys(*list) {
-                if self.is_news(now, group, from, payload) {
+                let is_doubted = self.record_doubt(now, group, payload);
+                if is_doubted || self.is_news(now, group, from, payload) {
                     changed.add(group);
                 }
             }
@@ -163,7 +164,7 @@ impl Lease {
 
     /// Measures the round trip: a round's number is the time when it began.
     fn measure_answer(&mut self, now: Instant, from: VoterIx, round: u64) {
-        let prompt = self.terms.renewal_interval();
+        let prompt = self.terms.quick_interval();
         self.peers[from.index()].handle_answer(now, Instant::from_nanos(round), prompt);
     }
 

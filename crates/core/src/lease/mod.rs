@@ -62,6 +62,7 @@ mod setup;
 mod unresolved;
 mod voter_choice;
 pub mod votes;
+mod waking;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -141,6 +142,8 @@ pub struct Lease {
     heartbeat_at: Instant,
     /// When it last did that together with a vote.
     hastened_at: NotCompared<Option<Instant>>,
+    /// When it next reports to the voters that are silent; see [`waking`].
+    call_at: NotCompared<Option<Instant>>,
     nodes: usize,
     lists: AddressLists,
     /// Until then a gate may be open by votes for addresses that a group had before a change.
@@ -208,6 +211,7 @@ impl Lease {
             group_leases: BTreeMap::new(),
             heartbeat_at: now,
             hastened_at: NotCompared(None),
+            call_at: NotCompared(None),
             nodes: setup.nodes,
             lists: AddressLists::default(),
             old_lists_until: Instant::BOOT,
@@ -538,7 +542,7 @@ impl Lease {
         } else if now < quiet {
             Some(Denial::Quiet { left: quiet.since(now) })
         } else if self.is_listening(now) {
-            Some(Denial::Quiet { left: self.terms.renewal_interval() })
+            Some(Denial::Quiet { left: self.terms.quick_interval() })
         } else {
             None
         }
@@ -650,6 +654,7 @@ impl Lease {
             self.ask_for_long_restarts(out);
             self.update_record(now, out);
         }
+        self.call_silent_voters(now, out);
     }
 
     /// Decides the next step for a group; `candidate` is this node's state for it. The caller must

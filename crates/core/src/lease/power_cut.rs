@@ -40,6 +40,6 @@ impl Lease {
         if is_for_fencing || is_renewal {
             return None;
         }
-        Some(Denial::Quiet { left: self.terms.renewal_interval() })
+        Some(Denial::Quiet { left: self.terms.quick_interval() })
     }
 }

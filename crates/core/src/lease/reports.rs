@@ -170,7 +170,7 @@ impl Lease {
         }));
     }
 
-    fn report_each(&mut self, now: Instant, to: &[VoterIx], out: &mut Vec<Action>) {
+    pub(super) fn report_each(&mut self, now: Instant, to: &[VoterIx], out: &mut Vec<Action>) {
         out.extend(to.iter().map(|to| Action::Heartbeat { to: *to }));
         for to in to {
             self.send_config_hashes(now, *to, out);

@@ -27,7 +27,7 @@ impl Lease {
 
     /// Another voter is about to restart.
     pub(super) fn renew_for_other_restart(&mut self, now: Instant, out: &mut Vec<Action>) {
-        self.normal_terms_from = Some(now + self.terms.renewal_interval());
+        self.normal_terms_from = Some(now + self.terms.quick_interval());
         self.request_long_terms(now, out);
     }
 

@@ -99,7 +99,7 @@ impl Lifecycle {
         // A long lease is there to ride out pauses, so only one that nearly ends it is reported.
         let terms = host.config().lease;
         let lease =
-            (terms.renew * 2).max(terms.longest_delay().saturating_sub(terms.renewal_interval()));
+            (terms.renew * 2).max(terms.longest_delay().saturating_sub(terms.quick_interval()));
         let patience = |g: &Group| match g.config.interval.duration() {
             _ if g.is_leased() => lease,
             long if long >= Duration::from_secs(1) => 2 * long,

@@ -48,8 +48,13 @@ impl Lease {
     pub const LONG_RESTART: Duration = Duration::from_secs(2);
     /// How many renewals fit into a term at least.
     const RENEWALS: u32 = 4;
-    /// A long lease is renewed this often, so that nearly all of it is left when a pause begins.
-    const LONGEST_INTERVAL: Duration = Duration::from_millis(100);
+    /// See [`quick_interval`](Self::quick_interval).
+    const LONGEST_QUICK_INTERVAL: Duration = Duration::from_millis(100);
+    /// From this term on, a lease is renewed only every [`SLOW_INTERVAL`](Self::SLOW_INTERVAL).
+    const SLOW_FROM: Duration = Duration::from_secs(3);
+    /// The longest time between two renewals, and between two reports. A lease of 3 s still rides out
+    /// a pause of 2.4 s with it.
+    pub const SLOW_INTERVAL: Duration = Duration::from_millis(250);
     /// Reports decide no failover, so a short lease does not make them more frequent than this.
     const SHORTEST_HEARTBEAT: Duration = Duration::from_millis(40);
 
@@ -123,7 +128,19 @@ impl Lease {
 
     /// How often a holder renews its lease.
     pub fn renewal_interval(&self) -> Duration {
-        self.renew.min(Self::LONGEST_INTERVAL)
+        if self.is_renewed_slowly() { Self::SLOW_INTERVAL } else { self.quick_interval() }
+    }
+
+    /// Whether the lease is so long that it needs fewer renewals than one in each
+    /// [`quick_interval`](Self::quick_interval).
+    pub fn is_renewed_slowly(&self) -> bool {
+        self.term >= Self::SLOW_FROM
+    }
+
+    /// The pace of whatever should not wait for the next routine renewal, such as a request that has
+    /// failed. A short lease is also renewed at this pace.
+    pub fn quick_interval(&self) -> Duration {
+        self.renew.min(Self::LONGEST_QUICK_INTERVAL)
     }
 
     /// How late a voter's answer may arrive if its vote should still count after one lost renewal.
@@ -132,8 +149,11 @@ impl Lease {
     }
 
     /// How often a voter reports its state to the others: with every second renewal, unless the lease
-    /// is very short.
+    /// is long or very short.
     pub fn heartbeat(&self) -> Duration {
+        if self.is_renewed_slowly() {
+            return Self::SLOW_INTERVAL;
+        }
         // Each step asks many times, and the division is slow.
         if 2 * self.renew >= Self::SHORTEST_HEARTBEAT {
             return 2 * self.renewal_interval();
@@ -157,7 +177,7 @@ impl Lease {
     /// [`longest_delay`](Self::longest_delay) to spare.
     pub fn term_for_delay(delay: Duration) -> Duration {
         let short = delay.saturating_mul(2);
-        let long = delay.saturating_add(Self::LONGEST_INTERVAL).saturating_mul(4) / 3;
+        let long = delay.saturating_add(Self::LONGEST_QUICK_INTERVAL).saturating_mul(4) / 3;
         Self::round_up(short.min(long))
     }
 
@@ -354,8 +374,8 @@ mod tests {
     #[test]
     fn a_long_lease_is_renewed_often_and_still_waits_for_the_reports_of_earlier_releases() {
         let leases = [20, 60, 100, 220, 10_000].map(|ms| Lease::of(Duration::from_millis(ms)));
-        assert_eq!(leases.map(|l| l.renewal_interval().as_millis()), [5, 15, 25, 55, 100]);
-        assert_eq!(leases.map(|l| l.heartbeat().as_millis()), [40, 45, 50, 110, 200]);
+        assert_eq!(leases.map(|l| l.renewal_interval().as_millis()), [5, 15, 25, 55, 250]);
+        assert_eq!(leases.map(|l| l.heartbeat().as_millis()), [40, 45, 50, 110, 250]);
         assert_eq!(leases.map(|l| l.silence_limit().as_millis()), [120, 135, 150, 330, 15_000]);
     }
 

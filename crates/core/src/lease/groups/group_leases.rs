@@ -89,8 +89,8 @@ impl GroupLeases {
     }
 
     pub(crate) fn deadline(&self, host: &Host) -> Option<Instant> {
-        let heartbeat = host.lease()?.heartbeat_at();
-        self.deadlines.iter().flatten().copied().chain([heartbeat]).min()
+        let report = host.lease()?.next_report();
+        self.deadlines.iter().flatten().copied().chain([report]).min()
     }
 
     /// The groups with something due now, as one range. When this node reports to the others, these

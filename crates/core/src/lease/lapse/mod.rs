@@ -91,7 +91,7 @@ impl Lease {
         if self.has_contact(now) {
             let Reunion { at, first_chance_until } = self.reunion.0;
             // It has had its chance. Earlier reports may have waited in a queue during the pause.
-            if last.seen_at > at + self.terms.renewal_interval() {
+            if last.seen_at > at + self.terms.quick_interval() {
                 return None;
             }
             until = until.min(first_chance_until);
@@ -126,7 +126,7 @@ impl Lease {
         node: VoterIx,
         successor: Option<VoterIx>,
     ) {
-        let margin = self.terms.renewal_interval() / 2;
+        let margin = self.terms.quick_interval() / 2;
         let Some(group_lease) = self.group_leases.get_mut(&group) else { return };
         match &mut group_lease.last_holder.0 {
             Some(last) if last.node != node => {}

@@ -10,7 +10,7 @@ const SAMPLE: u32 = 200;
 /// Less than this is not reported.
 const NOTABLE_PERCENT: u32 = 3;
 /// How long a result counts. A holder has the next one sooner.
-const LIFETIME: Duration = Duration::from_secs(45);
+const LIFETIME: Duration = Duration::from_mins(1);
 
 /// The answers of one voter.
 #[derive(Clone, Debug, Default)]

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use vipd_formats::config::EffectKind;
+use vipd_formats::config::Lease;
 use vipd_formats::types::Priority;
 
 use crate::monitoring::status::{
@@ -32,8 +33,12 @@ pub(super) fn is_overdue(status: &Status, voter: &VoterStatus) -> bool {
 
     let is_old =
         status.build(&voter.name).is_none_or(|(version, _)| matches!(version, "0.1.0" | "0.2.0"));
-    let period_us = if is_old { voting.term_us / 2 } else { voting.renew_us.saturating_mul(2) };
-    let limit = Duration::from_micros(period_us) + OVERDUE;
+    let period = if is_old {
+        Duration::from_micros(voting.term_us) / 2
+    } else {
+        (Duration::from_micros(voting.renew_us) * 2).min(Lease::SLOW_INTERVAL)
+    };
+    let limit = period + OVERDUE;
     voter.stopped || voter.heard.is_some_and(|at| status.now.since(at) > limit)
 }
 

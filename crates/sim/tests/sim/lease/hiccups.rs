@@ -178,8 +178,9 @@ fn a_patient_lease_rides_out_a_pause_and_fails_over_when_its_votes_end() {
         world.pause_host(holder, 2000 * MS);
         world.run(200 * MS);
         assert_eq!(world.condition(holder, &Name::Stalled), None);
-        world.pause_host(holder, 2500 * MS);
+        world.pause_host(holder, 2400 * MS);
         serves_on(&mut world, holder, 2000 * MS, "it has paused");
+        assert_eq!(world.oracle.violation, None, "seed {seed}");
         assert_eq!(world.clients.count(&Name::Releasing), 0, "seed {seed}");
 
         world.power_off(holder);
