@@ -1,5 +1,5 @@
-//! A reload must give the same node as a start with the new file, and its report must name the
-//! changed key.
+//! After a reload, a node must behave as one that has started with the new file, and the report must
+//! name the changed key.
 
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "each test matches only what it needs")]
@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde_json::Value;
 use vipd_core::commands::requests::reloading::check_reload;
 use vipd_core::lease::audit::{Entry, Tracer};
 use vipd_core::lease::votes::stored::OpenGate;
@@ -17,8 +18,9 @@ use vipd_core::node::event::decisions::{About, Decisions};
 use vipd_core::node::event::{Event, FenceEvent, Resume};
 use vipd_formats::config::Config;
 use vipd_formats::types::{GateId, Instant, VoterIx};
+use vipd_formats::wire::peer::{self, Message, Payload};
 use vipd_linux::system::clock;
-use vipd_sim::rig::{ETH0, Effect, OWN, Rig, ms, parse};
+use vipd_sim::rig::{ETH0, Effect, OWN, Packet, Rig, ms, parse};
 use vipd_sim::{order, reload};
 
 const FILE: &str = r#"
@@ -285,36 +287,8 @@ fn rows() -> Vec<(String, &'static [&'static str], String, &'static str)> {
     written.chain(kinds).collect()
 }
 
-/// Fields about the past of a node, which a reload keeps.
-const HISTORY: &[&str] = &[
-    "save_number",
-    "counters",
-    "since",
-    "why",
-    "next_id",
-    "again_at",
-    "repeat_at",
-    "lookup_at",
-    "orphans",
-    "slots",
-    "vips",
-    "counts",
-    "due",
-    "repeats",
-    "reachable",
-    "requested",
-    "queried_grants",
-    "probed_at",
-    "unanswered",
-    "adverts_since_probe",
-    "switch_count",
-    "last_call",
-    "conflict_probe",
-    "muted",
-    "arp_moves",
-    "round_at",
-    "run",
-];
+/// The fields of the status that tell times or the past, in which a reloaded node may differ.
+const PAST: &[&str] = &["now", "since", "why", "counters", "moved", "served-since", "restored"];
 
 fn edit_text(text: &str, edit: &str) -> String {
     let (from, to) = edit.split_once("=>").unwrap();
@@ -367,42 +341,91 @@ fn start_node(text: &str) -> Rig {
     rig
 }
 
-/// Everything that a node knows, except for its past and all times.
-fn state_of(rig: &Rig) -> String {
-    let mut text = format!("{:?}", rig.host.running());
-    for field in HISTORY {
-        let name = format!("{field}: ");
-        let mut from = 0;
-        while let Some(at) = text[from..].find(&name).map(|at| from + at) {
-            let end = at + value_length(&text[at..]);
-            text.replace_range(at..end, "");
-            from = at;
-        }
+/// About half a minute after the start of a [`Rig`], with or without a reload.
+const STORY_BEGINS: Instant = Instant::from_nanos(1_030_000_000_000);
+
+/// The addresses that a node or a router has in one of the files.
+const SENDERS: [&str; 7] = [
+    "192.0.2.12",
+    "192.0.2.14",
+    "192.0.2.19",
+    "192.0.2.22",
+    "192.0.2.30",
+    "192.0.2.31",
+    "192.0.2.32",
+];
+
+/// What a node does and reports in a short story: it is left alone, hears its own messages from the
+/// second node, meets other holders, fails its checks, loses its link, and stops.
+fn behaviour_of(mut rig: Rig, config: &Config) -> String {
+    const SETTLE: Duration = Duration::from_secs(6);
+    let checks: Vec<_> = config.checks.iter().map(|check| check.name.as_str()).collect();
+    let mut story = String::new();
+
+    rig.wait(STORY_BEGINS.since(rig.now));
+    rig.take();
+    rig.sent = Some(Vec::new());
+    rig.wait(SETTLE);
+    story += &observe("alone", &mut rig);
+
+    for sender in SENDERS {
+        echo_messages(&mut rig);
+        rig.receive(&Packet::v3(sender, 250));
+        rig.wait(ms(50));
+        story += &observe(sender, &mut rig);
     }
-    let mut out = String::new();
-    for (n, part) in text.split("Instant(").enumerate() {
-        let rest = part.split_once(')').map_or(part, |(_, rest)| rest);
-        out += if n == 0 { part } else { rest };
-    }
-    out
+
+    rig.wait(SETTLE);
+    rig.take();
+    checks.iter().for_each(|name| rig.check(name, false));
+    rig.wait(SETTLE);
+    story += &observe("failing", &mut rig);
+
+    rig.link(ETH0, false);
+    story += &observe("unplugged", &mut rig);
+
+    rig.step(Event::Stop);
+    story + &observe("stopping", &mut rig)
 }
 
-/// The length of a field with its value in `Debug` output.
-fn value_length(text: &str) -> usize {
-    let (mut depth, mut quoted, mut escaped) = (0, false, false);
-    for (at, c) in text.char_indices() {
-        match c {
-            _ if escaped => escaped = false,
-            '\\' => escaped = true,
-            '"' => quoted = !quoted,
-            _ if quoted => {}
-            '(' | '[' | '{' => depth += 1,
-            ')' | ']' | '}' | ',' if depth == 0 => return at,
-            ')' | ']' | '}' => depth -= 1,
-            _ => {}
-        }
+/// Lets the second node say what this one has last said to it about the pair.
+fn echo_messages(rig: &mut Rig) {
+    let is_of_pair = |(to, entry): &&(VoterIx, peer::Entry)| {
+        *to == VoterIx(1) && matches!(entry.payload, Payload::Pair(_))
+    };
+    let entries = rig.sent.iter().flatten().rfind(is_of_pair).map(|(_, entry)| *entry);
+    if let Some(head) = rig.host.running().head(rig.now) {
+        rig.step(Event::Peer(VoterIx(1), Message { head, entries: Vec::from_iter(entries) }));
     }
-    text.len()
+}
+
+/// The effects since the last call, and the status. When a periodic packet leaves depends on the past, so
+/// neither the order nor the number of the effects counts.
+fn observe(scene: &str, rig: &mut Rig) -> String {
+    let is_short = SENDERS.contains(&scene);
+    let is_compared = |effect: &Effect| match effect {
+        Effect::Note(..) | Effect::Announce(_) | Effect::Ping(_) => false,
+        Effect::Probe(ip) => scene == "alone" && SENDERS.contains(&ip.to_string().as_str()),
+        Effect::Advert { .. } => !is_short,
+        _ => true,
+    };
+    let effects = rig.take().into_iter().filter(is_compared);
+    let effects: BTreeSet<_> = effects.map(|effect| format!("{effect:?}")).collect();
+
+    let mut status = serde_json::to_value(rig.status()).unwrap();
+    forget_past(&mut status);
+    format!("{scene}: {effects:?} {status}\n")
+}
+
+fn forget_past(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|name, _| !PAST.contains(&name.as_str()));
+            fields.values_mut().for_each(forget_past);
+        }
+        Value::Array(items) => items.iter_mut().for_each(forget_past),
+        _ => {}
+    }
 }
 
 /// Shows where two texts begin to differ.
@@ -461,15 +484,24 @@ fn a_reload_gives_the_same_node_as_a_start_and_reports_the_key() {
             if waits || *key == "group.name" {
                 continue;
             }
-            if let Some(difference) = difference(
-                &state_of(&rig),
-                fresh.entry(to.clone()).or_insert_with(|| state_of(&start_node(to))),
-            ) {
+            let config = parse(to);
+            let started =
+                fresh.entry(to.clone()).or_insert_with(|| behaviour_of(start_node(to), &config));
+            if let Some(difference) = difference(&behaviour_of(rig, &config), started) {
                 wrong.push(format!("{key}{}:\n{difference}", if is_back { " (back)" } else { "" }));
             }
         }
     }
     assert!(wrong.is_empty(), "{} differ\n{}", wrong.len(), wrong.join("\n"));
+}
+
+#[test]
+fn the_story_would_show_a_setting_that_a_reload_has_ignored() {
+    let behaviour = |text: &str| behaviour_of(start_node(text), &parse(text));
+    let keys = ["node.address", "node.priority", "group.vrid", "group.addresses", "group.interval"];
+    for (key, _, edit, _) in ROWS.iter().filter(|(key, ..)| keys.contains(key)) {
+        assert_ne!(behaviour(FILE), behaviour(&edit_text(FILE, edit)), "{key}");
+    }
 }
 
 #[test]
@@ -490,7 +522,7 @@ fn the_report_has_derived_defaults_and_no_secrets() {
 
 #[test]
 fn every_key_of_the_reference_has_a_row() {
-    fn walk(value: &serde_json::Value, path: &str, all: &mut BTreeSet<String>) {
+    fn walk(value: &Value, path: &str, all: &mut BTreeSet<String>) {
         for (name, inner) in value["properties"].as_object().into_iter().flatten() {
             let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
             walk(inner, &path, all);
@@ -498,7 +530,7 @@ fn every_key_of_the_reference_has_a_row() {
         }
         walk_all(value, path, all);
     }
-    fn walk_all(value: &serde_json::Value, path: &str, all: &mut BTreeSet<String>) {
+    fn walk_all(value: &Value, path: &str, all: &mut BTreeSet<String>) {
         if value["items"].is_object() {
             walk(&value["items"], path, all);
         }

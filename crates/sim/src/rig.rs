@@ -10,7 +10,8 @@ use vipd_core::Node;
 use vipd_core::monitoring::status::{GroupStatus, Role, Status};
 use vipd_core::node::event::{Action, Event, Failure, KernelAddress, PortSpec, Resume, Task};
 use vipd_formats::config::Config;
-use vipd_formats::types::{Family, IfIndex, Instant};
+use vipd_formats::types::{Family, IfIndex, Instant, VoterIx};
+use vipd_formats::wire::peer::Entry;
 use vipd_formats::wire::vrrp::Meta;
 
 pub use super::host::{ETH0, ETH1, Sent};
@@ -112,6 +113,8 @@ pub struct Rig {
     pub delay_answers: bool,
     /// How often vipd ended connections to removed addresses.
     pub disconnects: usize,
+    /// What was sent to other voters, if a test has set this to `Some`.
+    pub sent: Option<Vec<(VoterIx, Entry)>>,
     effects: Vec<Effect>,
     todo: VecDeque<Task>,
 }
@@ -162,6 +165,7 @@ impl Rig {
             delayed: Vec::new(),
             delay_answers: false,
             disconnects: 0,
+            sent: None,
             effects: Vec::new(),
             todo: VecDeque::new(),
         };
@@ -307,6 +311,9 @@ impl Rig {
                     effect
                 }
                 action => {
+                    if let (Action::Send { to, entry }, Some(sent)) = (&action, &mut self.sent) {
+                        sent.push((*to, *entry));
+                    }
                     self.host.apply(action);
                     continue;
                 }
