@@ -17,10 +17,15 @@
 //! # Who owns which state
 //!
 //! `ARCHITECTURE.md` lists the folders, and follows a failover through them.
-//! The fields of each component are private, and only [`Node`] has
-//! all components. Most methods take the `Host`, which has the configuration in force, the groups, the
-//! lease and the interfaces: with `&Host` they read, and with `&mut Host` they give orders to groups or
-//! the lease.
+//!
+//! Only [`Node`] has all components. Most methods take the `Host`, which has the configuration in force,
+//! the groups, the lease and the interfaces: with `&Host` they read, and with `&mut Host` they give
+//! orders to groups or the lease.
+//!
+//! A `Group` is itself a bundle of parts, such as its `health`, its `pair` and its `addresses`, and
+//! these fields are visible in the whole crate. Any component may read them, and may pass news to a
+//! part. But only the methods of `Group` in `node::group` may change its role or its configuration,
+//! because that has consequences for the other parts. The compiler does not enforce this rule.
 //!
 //! A witness is a [`Node`] without groups: only its lease runs. [`commands::requests`], [`commands::rollout`],
 //! [`connections`], [`monitoring::hook`], [`monitoring::alerts`] and [`lease::audit`]

@@ -19,7 +19,7 @@ use vipd_linux::gate::{
 };
 use vipd_linux::net::netlink::{Change, Requests};
 use vipd_linux::net::worker::Gatekeeper;
-use vipd_linux::state::vote_store::name_hash;
+use vipd_linux::state::vote_store::key_of;
 use vipd_linux::system::clock;
 
 use super::receiving::Receiving;
@@ -49,7 +49,7 @@ pub(crate) struct OpenedGate {
 
 /// The owner numbers of a group's slots.
 fn owners(group: &str) -> impl Iterator<Item = u128> + use<> {
-    let key = name_hash(group) & !(LISTS - 1);
+    let key = key_of(group) & !(LISTS - 1);
     (0..LISTS).map(move |list| key | list)
 }
 
@@ -123,7 +123,7 @@ pub(crate) fn filter(dir: &Path) -> Result<Deny, GateError> {
 
 /// The name of the nftables tables of the vipd whose gate is in `dir`.
 pub(crate) fn table_name(dir: &Path) -> String {
-    format!("vipd-{:08x}", name_hash(&dir.to_string_lossy()) >> 96)
+    format!("vipd-{:08x}", key_of(&dir.to_string_lossy()) >> 96)
 }
 
 /// The deadlines of the groups, for the core thread. Setting one is a single write to memory.

@@ -4,11 +4,10 @@
 use vipd_formats::types::{Family, FilePlace, GroupId, Instant, ListId, Mac, VoterIx};
 use vipd_formats::wire::client_probe::Packet;
 use vipd_formats::wire::peer::pair::PairContent;
-use vipd_formats::wire::peer::{Entry, Message, Payload};
+use vipd_formats::wire::peer::{Entry, Message, Payload, name_hash};
 
 use crate::monitoring::message;
 use crate::node::event::Action;
-use crate::node::event::decisions::name_hash;
 use crate::node::host::Host;
 
 fn place_of(host: &Host, name: &str) -> Option<(FilePlace, ListId)> {

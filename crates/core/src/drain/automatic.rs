@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use vipd_formats::types::{GroupId, Instant, VoterIx, Voters};
 use vipd_formats::wire::peer::drain::{DrainOrder, DrainPhase};
+use vipd_formats::wire::peer::name_hash;
 
 use crate::monitoring::message;
-use crate::node::event::decisions::name_hash;
 use crate::node::event::drain::LONGEST_IN_SHUTDOWN;
 use crate::node::event::range::{GroupRange, within};
 use crate::node::group::Group;

@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use vipd_formats::config::Net;
 use vipd_formats::types::{GroupId, IfIndex, Mac, is_link_local};
 use vipd_formats::wire::peer::drain::{MAX_INTERFACES, Obstacle};
+use vipd_formats::wire::peer::name_hash;
 
 use crate::node::event::KernelAddress;
-use crate::node::event::decisions::name_hash;
 use crate::node::event::drain::{DrainAddress, Forward};
 use crate::node::host::Host;
 

@@ -30,14 +30,14 @@ use vipd_formats::types::{GroupId, Instant, VoterIx};
 use vipd_formats::wire::peer::drain::{
     DrainContent, DrainDetails, DrainEntry, DrainOrder, DrainPhase, DrainState, Obstacle,
 };
-use vipd_formats::wire::peer::{Entry, Message, Payload};
+use vipd_formats::wire::peer::{Entry, Message, Payload, name_hash};
 
 use crate::lease::Suspension;
 use crate::lease::groups::gate_state::GateState;
 use crate::monitoring::message::{self, Words};
 use crate::monitoring::status::{Condition, GroupStatus};
 use crate::node::event::Action;
-use crate::node::event::decisions::{Text, name_hash};
+use crate::node::event::decisions::Text;
 use crate::node::event::drain::{DrainAddress, DrainEvent, DrainGate, DrainStatus, LISTEN_TIME};
 use crate::node::event::range::GroupRange;
 use crate::node::group::Group;

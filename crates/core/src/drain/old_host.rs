@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use vipd_formats::types::{Instant, VoterIx};
 use vipd_formats::wire::peer::drain::{DrainContent, DrainPhase, Obstacle};
+use vipd_formats::wire::peer::name_hash;
 
 use crate::lease::{LONGEST_SUSPENSION, Suspension};
 use crate::node::event::Action;
-use crate::node::event::decisions::{Text, name_hash};
+use crate::node::event::decisions::Text;
 use crate::node::event::drain::{ConnectionCount, CountRequest};
 use crate::node::group::Group;
 use crate::node::stop::Lifecycle;

@@ -8,12 +8,12 @@ use vipd_formats::types::{Instant, VoterIx};
 use vipd_formats::wire::peer::drain::{
     DrainContent, DrainDetails, DrainEntry, DrainPhase, DrainState, Obstacle,
 };
+use vipd_formats::wire::peer::name_hash;
 use vipd_formats::wire::test_frame::TestFrame;
 
 use crate::connections::stale_sessions::StaleSessions;
 use crate::lease::Suspension;
 use crate::node::event::Action;
-use crate::node::event::decisions::name_hash;
 use crate::node::event::drain::DrainAddress;
 use crate::node::group::Group;
 

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use vipd_formats::config::{self, Config, Lease};
 use vipd_formats::types::{Instant, Version};
-use vipd_formats::wire::peer::{Message, Payload};
+use vipd_formats::wire::peer::{Message, Payload, name_hash};
 
 use crate::monitoring::message;
 use crate::monitoring::status::Condition;
-use crate::node::event::decisions::name_hash;
 use crate::node::event::range::GroupRange;
 use crate::node::host::Host;
 

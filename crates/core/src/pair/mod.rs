@@ -28,12 +28,12 @@ use std::time::Duration;
 
 use vipd_formats::types::{Centis, Family, Instant, Priority, VoterIx};
 use vipd_formats::wire::peer::intent::Intent;
+use vipd_formats::wire::peer::name_hash;
 use vipd_formats::wire::peer::pair::Claim;
 
 use crate::health::handover::Pending;
 use crate::health::rank::Rank;
 use crate::health::takeover::TakeoverPolicy;
-use crate::node::event::decisions::name_hash;
 use crate::node::group::lifecycle::{State, Transition};
 use crate::vrrp::router::GATE_INTERVALS;
 
@@ -114,7 +114,7 @@ impl Own {
 }
 
 /// What this node knew of the holder before it, when it last took the group.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Predecessor {
     #[default]
     Silent,
@@ -124,7 +124,7 @@ enum Predecessor {
 
 /// The state of these rules for one group. Its methods name another node by `ix`, the position in
 /// [`Pair::peers`].
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Pair {
     /// The hash of the group's name.
     group: u64,
@@ -162,13 +162,6 @@ pub(crate) struct Pair {
     /// When it may next look for a holder that it has never heard.
     look_at: Instant,
     outgoing: Outgoing,
-}
-
-/// Hides what was heard, because tests compare nodes by their debug output, whatever their past.
-impl std::fmt::Debug for Pair {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(self.peers.iter().map(|peer| (peer.node, &peer.name))).finish()
-    }
 }
 
 impl Pair {

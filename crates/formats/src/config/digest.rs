@@ -170,13 +170,13 @@ impl Config {
     /// A short hash of each part's name and of its content. Voters with different files exchange
     /// them, to report the differences.
     pub fn part_hashes(&self) -> Vec<(u32, u64)> {
-        self.hashes.parts.iter().map(|(name, hash)| (name_hash(name), *hash)).collect()
+        self.hashes.parts.iter().map(|(name, hash)| (part_id(name), *hash)).collect()
     }
 
     /// Names the parts that have another hash in another file, as far as `hashes` knows it.
     pub fn parts_unlike(&self, hashes: impl Fn(u32) -> Option<u64>) -> Vec<String> {
         let is_unlike = |(name, hash): &&(String, u64)| {
-            hashes(name_hash(name)).is_some_and(|other| other != *hash)
+            hashes(part_id(name)).is_some_and(|other| other != *hash)
         };
         self.hashes.parts.iter().filter(is_unlike).map(|(name, _)| name.clone()).collect()
     }
@@ -206,7 +206,7 @@ impl Config {
     }
 }
 
-fn name_hash(name: &str) -> u32 {
+fn part_id(name: &str) -> u32 {
     Sha256::digest(name.as_bytes()).iter().take(4).fold(0, |all, byte| all << 8 | u32::from(*byte))
 }
 

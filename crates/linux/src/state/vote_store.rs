@@ -231,7 +231,7 @@ fn map(path: &Path, image: &[u8]) -> io::Result<NonNull<u8>> {
 }
 
 /// A hash of a name, such as a group's.
-pub fn name_hash(name: &str) -> u128 {
+pub fn key_of(name: &str) -> u128 {
     let digest = Sha256::digest(name.as_bytes());
     digest.iter().take(16).fold(0, |all, byte| all << 8 | u128::from(*byte))
 }

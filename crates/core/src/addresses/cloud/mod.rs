@@ -12,16 +12,15 @@ use std::time::Duration;
 
 use vipd_formats::config::Attach;
 use vipd_formats::types::{GroupId, Instant};
-use vipd_formats::wire::peer::Payload;
 use vipd_formats::wire::peer::decisions::Text;
 use vipd_formats::wire::peer::health::CheckHealth;
+use vipd_formats::wire::peer::{Payload, name_hash};
 
 use crate::health::check::CheckResult;
 use crate::health::peers::{PeerHealth, attached_check};
 use crate::monitoring::message::Cloud;
 use crate::monitoring::status::{Condition, GroupStatus};
 use crate::node::event::Action;
-use crate::node::event::decisions::name_hash;
 use crate::node::event::reach::{AgentAnswer, AgentCall, AttachStatus};
 use crate::node::group::Group;
 use crate::node::host::Host;

@@ -23,7 +23,8 @@ impl Burst {
     /// Counts a report. Returns whether it gets its lookup at once.
     pub(super) fn admit(&mut self, now: Instant) -> bool {
         if now >= self.ends_at {
-            (self.ends_at, self.reports) = (now + WINDOW, 0);
+            self.ends_at = now + WINDOW;
+            self.reports = 0;
         }
         self.reports = self.reports.saturating_add(1);
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use vipd_formats::config::Config;
 use vipd_formats::types::{Family, IfIndex, Instant, Mac, VoterIx, is_link_local};
+use vipd_formats::wire::peer::name_hash;
 
 use crate::monitoring::status::PeerKind;
 use crate::node::event::Action;
-use crate::node::event::decisions::name_hash;
 
 use super::arp::{self, ArpBudget, Request, Subject};
 

@@ -11,11 +11,10 @@ use vipd_formats::config::Run;
 use vipd_formats::types::{Instant, VoterIx, Voters};
 use vipd_formats::wire::client_probe::Answer;
 use vipd_formats::wire::peer::notice::{MAX_PORTS, NoticeEntry, Reply};
-use vipd_formats::wire::peer::{Entry, Payload};
+use vipd_formats::wire::peer::{Entry, Payload, name_hash};
 
 use crate::health::peers::PeerHealth;
 use crate::node::event::Action;
-use crate::node::event::decisions::name_hash;
 use crate::node::host::Host;
 
 use super::ClientProbe;

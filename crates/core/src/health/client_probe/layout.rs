@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use vipd_formats::types::{Family, GroupId, IfIndex, Instant, is_link_local};
 use vipd_formats::wire::peer::client_probe::Presence;
+use vipd_formats::wire::peer::name_hash;
 
 use crate::addresses::kernel::Kernel;
-use crate::node::event::decisions::name_hash;
 use crate::node::host::Host;
 
 use super::Networks;

@@ -88,9 +88,12 @@ impl Lookout {
 
     /// Whether an answer of the holder is overdue or missing.
     pub(super) fn has_doubt(&self) -> bool {
+        self.has_late_answer() || self.sighting.is_some_and(|(seen, _)| seen.finding.is_silent())
+    }
+
+    fn has_late_answer(&self) -> bool {
         let mut asked = self.sample.iter().filter_map(|(ip, _)| self.addresses.get(ip));
         asked.any(WatchedAddress::is_in_doubt)
-            || self.sighting.is_some_and(|(seen, _)| seen.finding.is_silent())
     }
 
     /// Whether a round may be left out: the holder has answered, or there is none to ask.
@@ -157,8 +160,7 @@ impl Lookout {
 
     /// Whether another port might answer where the usual one does not.
     pub(super) fn needs_ports(&self) -> bool {
-        let mut asked = self.sample.iter().filter_map(|(ip, _)| self.addresses.get(ip));
-        self.ports.service().is_none() && asked.any(WatchedAddress::is_in_doubt)
+        self.ports.service().is_none() && self.has_late_answer()
     }
 
     pub(super) fn set_listening(&mut self, ports: &[u16]) {

@@ -2,6 +2,7 @@
 
 use vipd_formats::types::{GroupId, Instant, Priority};
 use vipd_formats::wire::peer::client_probe::{Finding, Reach};
+use vipd_formats::wire::peer::name_hash;
 use vipd_formats::wire::peer::notice::Reply;
 
 use crate::health::fitness::Hold;
@@ -9,7 +10,6 @@ use crate::monitoring::message::{self, Name, Outcome, Probe};
 use crate::monitoring::status::{
     CandidateStatus, Condition, Evidence, GroupStatus, ProbeStatus, Standing,
 };
-use crate::node::event::decisions::name_hash;
 use crate::node::group::Group;
 use crate::node::host::Host;
 

@@ -10,14 +10,13 @@ use vipd_formats::config::{Config, Effect, Run};
 use vipd_formats::types::{Instant, Named as _, VoterIx, Voters};
 use vipd_formats::wire::peer::decisions::Text;
 use vipd_formats::wire::peer::health::{CheckHealth, ProxyHealth, ProxyState};
-use vipd_formats::wire::peer::{Message, Payload};
+use vipd_formats::wire::peer::{Message, Payload, name_hash};
 
 use crate::health::standing::Standing;
 use crate::lease::Lease;
 use crate::lease::groups::gate_state::GateState;
 use crate::monitoring::message::words::describe_failures;
 use crate::monitoring::status::NodeCheck;
-use crate::node::event::decisions::name_hash;
 use crate::node::event::range::{EVERY_GROUP, GroupRange};
 use crate::node::event::{Action, ProxyFailures};
 use crate::node::group::{Group, why};

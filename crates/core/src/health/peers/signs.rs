@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 
 use vipd_formats::config::Probe;
 use vipd_formats::types::{Instant, VoterIx};
-use vipd_formats::wire::peer::Payload;
 use vipd_formats::wire::peer::decisions::Text;
 use vipd_formats::wire::peer::health::CheckHealth;
+use vipd_formats::wire::peer::{Payload, name_hash};
 
 use crate::health::progress::Sign;
-use crate::node::event::decisions::name_hash;
 use crate::node::group::Group;
 use crate::node::host::Host;
 

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::name_hash;
 
 use crate::commands::rollout::witness::heard_nodes;
 use crate::monitoring::status::moves::Move;
 use crate::monitoring::status::{Cause, Name, Role};
 use crate::monitoring::verdict::{HostState, State};
-use crate::node::event::decisions::name_hash;
 
 use super::concerns::{self, Concern, MINOR, Urgency};
 use super::delivery::{Alert, Kind};

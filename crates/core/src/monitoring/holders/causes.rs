@@ -5,11 +5,11 @@ use std::time::Duration;
 use vipd_formats::types::{GateId, GroupId, Instant, Priority, VoterIx};
 use vipd_formats::wire::peer::health::ProxyState;
 use vipd_formats::wire::peer::moved::{Cause, Moved, Step};
+use vipd_formats::wire::peer::name_hash;
 
 use crate::fencing::Fencing;
 use crate::monitoring::status::moves::Move;
 use crate::node::event::Action;
-use crate::node::event::decisions::name_hash;
 use crate::node::event::fencing::Phase;
 use crate::node::host::Host;
 

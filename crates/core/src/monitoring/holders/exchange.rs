@@ -5,12 +5,11 @@ use std::time::Duration;
 use vipd_formats::types::{GroupId, Instant, VoterIx};
 use vipd_formats::wire::peer::decisions::Text;
 use vipd_formats::wire::peer::moved::{Cause, LONGEST_DETAIL, Moved, Step, Taken};
-use vipd_formats::wire::peer::{Entry, Message, Payload};
+use vipd_formats::wire::peer::{Entry, Message, Payload, name_hash};
 
 use crate::fencing::Fencing;
 use crate::monitoring::status::moves::Move;
 use crate::node::event::Action;
-use crate::node::event::decisions::name_hash;
 use crate::node::group::Group;
 use crate::node::host::Host;
 

@@ -15,6 +15,7 @@ use vipd_formats::config::{Config, Lease};
 use vipd_formats::types::{FilePlace, GateId, GroupId, Instant, VoterIx};
 use vipd_formats::wire::peer::decisions::Text;
 use vipd_formats::wire::peer::moved::{Cause, Moved, Step};
+use vipd_formats::wire::peer::name_hash;
 
 use crate::addresses::links::peer::Peer;
 use crate::fencing::Fencing;
@@ -22,7 +23,6 @@ use crate::monitoring::message;
 use crate::monitoring::status::moves::{Move, PastMove};
 use crate::monitoring::status::{Note, PeerKind};
 use crate::node::event::Action;
-use crate::node::event::decisions::name_hash;
 use crate::node::event::range::{GroupRange, within};
 use crate::node::group::Group;
 use crate::node::host::Host;
@@ -40,19 +40,11 @@ const REASON_AGE: Duration = Duration::from_secs(5);
 const MIN_OUTAGE: Duration = Duration::from_secs(1);
 
 /// The holders of all groups, by group id.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Holders {
     groups: BTreeMap<GroupId, GroupHistory>,
     /// When the next pending move is completed.
     due: Option<Instant>,
-}
-
-/// Hides the history, because tests compare nodes by their debug output, and two equal nodes may
-/// have different histories.
-impl std::fmt::Debug for Holders {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Holders")
-    }
 }
 
 #[derive(Debug, Default)]

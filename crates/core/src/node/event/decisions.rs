@@ -19,6 +19,7 @@ use sha2::{Digest as _, Sha256};
 use vipd_formats::types::{Instant, VoterIx};
 use vipd_formats::wire::peer::decisions::{LONGEST_NAME, WireDecision};
 pub use vipd_formats::wire::peer::decisions::{LONGEST_REASON, Text, Topic};
+pub use vipd_formats::wire::peer::name_hash;
 
 /// The highest number of known decisions, including ended ones.
 pub const MAX_DECISIONS: usize = 256;
@@ -183,11 +184,6 @@ impl Decision {
         };
         is_valid.then_some(Self { about, on, version, origin, at, left, by, why })
     }
-}
-
-/// Stands for a name on the wire; never zero.
-pub fn name_hash(name: &str) -> u64 {
-    first(&Sha256::digest(name.as_bytes())) | 1
 }
 
 fn first(hash: &[u8]) -> u64 {

@@ -2,8 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use vipd_formats::types::Instant;
-
-use super::decisions::name_hash;
+use vipd_formats::wire::peer::name_hash;
 
 /// A fact about a host. The others know it for as long as that host repeats it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use vipd_formats::types::{Centis, Family, Instant, Mac, Priority, VoterIx};
 use vipd_formats::wire::client_probe::Packet;
+use vipd_formats::wire::peer::name_hash;
 use vipd_formats::wire::peer::pair::{PairContent, PairRole, PairState};
 
 use crate::monitoring::message;
 use crate::monitoring::status::reason::{LossReason, Reason};
 use crate::node::event::Action;
-use crate::node::event::decisions::name_hash;
 use crate::node::out::Out;
 use crate::pair::{HolderNews, Own, PairPeer, Ruling};
 use crate::vrrp::anomalies::{Anomaly, peer_conflict_lifetime};

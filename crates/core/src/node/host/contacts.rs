@@ -28,18 +28,11 @@ impl Contact {
     }
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Contacts {
     contacts: BTreeMap<VoterIx, Contact>,
     /// When the file was loaded.
     loaded_at: Instant,
-}
-
-/// Hides what was heard, because tests compare nodes by their debug output, whatever their past.
-impl std::fmt::Debug for Contacts {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Contacts")
-    }
 }
 
 impl Contacts {

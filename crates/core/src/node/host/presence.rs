@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vipd_formats::types::{Family, GroupId, Instant, VoterIx, is_link_local};
-use vipd_formats::wire::peer::Payload;
+use vipd_formats::wire::peer::{Payload, name_hash};
 
 use crate::addresses::links::arp::{ArpBudget, Request, Subject};
 use crate::addresses::links::peer::{Change, Peer};
@@ -20,7 +20,6 @@ use crate::lease::{self, Lease};
 use crate::monitoring::message;
 use crate::monitoring::status::PeerKind;
 use crate::node::event::Action;
-use crate::node::event::decisions::name_hash;
 use crate::node::event::range::EVERY_GROUP;
 use crate::node::group::Group;
 use crate::vrrp::anomalies::Anomaly;

@@ -32,6 +32,7 @@ pub mod intent;
 pub mod keys;
 mod link;
 pub mod moved;
+mod names;
 pub mod notice;
 mod numbers;
 pub mod pair;
@@ -43,6 +44,7 @@ mod session;
 pub use channel::{Channel, Datagram, Opened};
 pub use datagram::MAX_DATAGRAM;
 pub use keys::{KeyError, KeyId, Keyring, TransferKey};
+pub use names::name_hash;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
