@@ -3,7 +3,7 @@
 //! Switches that inspect ARP shut a port that sends more than 15 packets in a second. vipd takes ten
 //! of them, and leaves the rest for the kernel, which also replies to the other hosts. One of the ten
 //! is kept free for each address. Questions wait for their turn, and a machine that answers ping is
-//! pinged meanwhile. All interfaces share the budget, because they may be VLANs of one port.
+//! asked by ping instead. All interfaces share the budget, because they may be VLANs of one port.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
@@ -12,9 +12,9 @@ use std::time::Duration;
 use vipd_formats::config::{Announce, Config};
 use vipd_formats::types::{IfIndex, Instant, Mac, VoterIx};
 use vipd_formats::wire::client_probe::Packet;
+use vipd_formats::wire::peer::name_hash;
 
 use crate::node::event::Action;
-use crate::node::event::decisions::name_hash;
 
 /// A second, and a margin for packets that leave late.
 pub(crate) const WINDOW: Duration = Duration::from_millis(1050);
@@ -127,14 +127,15 @@ impl Target {
         self.asked_at.unwrap_or(Instant::BOOT) + if is_routine { COURTESY } else { Duration::ZERO }
     }
 
-    fn send_ping(&mut self, now: Instant, request: Request, out: &mut Vec<Action>) {
+    /// Returns whether the ping stands in for ARP: it was sent, and the last one was answered.
+    fn send_ping(&mut self, now: Instant, request: Request, out: &mut Vec<Action>) -> bool {
         let Request { ifindex, source, target, .. } = request;
-        let Some(mac) = self.mac.filter(|_| !source.is_unspecified()) else { return };
+        let Some(mac) = self.mac.filter(|_| !source.is_unspecified()) else { return false };
         if self.ping == Ping::Unknown {
             // Firewalls log what they drop. A machine that misses ARP as well is simply away.
             let is_filtered = self.unanswered_pings >= TRIALS && self.unanswered_arp == 0;
             if is_filtered && now < self.pinged_at + MEMORY {
-                return;
+                return false;
             }
         } else if self.unanswered_pings > 0 {
             self.ping = Ping::Missed;
@@ -142,10 +143,11 @@ impl Target {
         self.unanswered_pings = self.unanswered_pings.saturating_add(1);
         self.pinged_at = now;
         out.push(Action::ProbeIp(ifindex, Packet { source, target, mac, port: None }));
+        self.ping == Ping::Answered
     }
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct ArpBudget {
     started: Instant,
     /// The addresses that are announced by ARP. With too many of them, nothing is limited.
@@ -163,17 +165,6 @@ pub(crate) struct ArpBudget {
     /// Whether this host receives the answers to its pings.
     pub(crate) can_ping: bool,
     due: Option<Instant>,
-}
-
-/// Hides what was sent, because tests compare nodes by their debug output, whatever their past.
-impl std::fmt::Debug for ArpBudget {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let mut fields = f.debug_struct("ArpBudget");
-        fields
-            .field("addresses", &self.addresses)
-            .field("hosts", &self.hosts)
-            .finish_non_exhaustive()
-    }
 }
 
 impl ArpBudget {
@@ -313,9 +304,15 @@ impl ArpBudget {
         }
         let key = (request.ifindex, request.target);
         let target = self.targets.entry(key).or_default();
-        (target.waiting, target.wanted_at) = (Some(request), now);
+        target.wanted_at = now;
+
+        let mut needs_arp = true;
         match request.subject {
-            Subject::Machine if self.can_ping => target.send_ping(now, request, out),
+            Subject::Machine if self.can_ping => {
+                let is_enough = target.send_ping(now, request, out);
+                // A question to all cards follows a missing answer, or is for the kernel's table.
+                needs_arp = !is_enough || request.mac.is_none();
+            }
             Subject::Machine => {}
             Subject::Address(ping) => {
                 if target.ping == Ping::Missed && ping == Ping::Answered {
@@ -325,6 +322,10 @@ impl ArpBudget {
             }
             Subject::Conflict => target.unanswered_arp = 0,
         }
+        if needs_arp {
+            target.waiting = Some(request);
+        }
+
         self.send_waiting(now, out);
         let target = self.targets.get(&key)?;
         let pings = if target.ping == Ping::Unknown { 0 } else { target.unanswered_pings };
@@ -423,5 +424,33 @@ impl ArpBudget {
         let target = self.targets.get_mut(&(ifindex, ip)).filter(|t| t.unanswered_pings > 0)?;
         (target.ping, target.unanswered_pings, target.unanswered_arp) = (Ping::Answered, 0, 0);
         target.mac
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_machine_that_answers_ping_is_asked_by_arp_only_when_it_misses_one() {
+        let (source, target) = (IpAddr::from([192, 0, 2, 1]), IpAddr::from([192, 0, 2, 2]));
+        let (ifindex, mac) = (IfIndex(1), Mac([2; 6]));
+        let subject = Subject::Machine;
+        let request = Request { ifindex, source, target, mac: Some(mac), host: None, subject };
+        let mut budget = ArpBudget { can_ping: true, ..ArpBudget::default() };
+        let is_asked_by_arp = |budget: &mut ArpBudget, second: u64| {
+            let mut out = Vec::new();
+            budget.ask(Instant::BOOT + Duration::from_secs(second), request, &mut out);
+            out.iter().any(|action| matches!(action, Action::Probe { .. }))
+        };
+
+        assert!(is_asked_by_arp(&mut budget, 10));
+        budget.answered(Instant::BOOT, ifindex, target, mac, &mut Vec::new());
+        for second in 12..20 {
+            assert_eq!(budget.echoed(ifindex, target), Some(mac));
+            assert!(!is_asked_by_arp(&mut budget, second));
+            assert_eq!(budget.deadline(), None);
+        }
+        assert!(is_asked_by_arp(&mut budget, 20));
     }
 }

@@ -40,7 +40,7 @@ use std::time::Duration;
 use vipd_formats::config;
 use vipd_formats::types::{GroupId, IfIndex, Instant, VoterIx};
 use vipd_formats::wire::peer::client_probe::{Presence, ProbeReport};
-use vipd_formats::wire::peer::{Entry, Message, Payload};
+use vipd_formats::wire::peer::{Entry, Message, Payload, name_hash};
 
 use crate::addresses::kernel::Kernel;
 use crate::addresses::links::arp::ArpBudget;
@@ -48,7 +48,6 @@ use crate::health::peers::PeerHealth;
 use crate::health::standing::Standing;
 use crate::monitoring::holders::Holders;
 use crate::monitoring::message::{Outcome, Probe};
-use crate::node::event::decisions::name_hash;
 use crate::node::event::range::{EVERY_GROUP, GroupRange, within};
 use crate::node::event::{Action, ProbeEvent};
 use crate::node::host::Host;
@@ -72,9 +71,6 @@ const MAX_GROUPS: usize = 32;
 /// So many groups are asked at once, and the next ones after a pause, so that votes never wait.
 const BURST: usize = 16;
 const BURST_PAUSE: Duration = Duration::from_millis(20);
-/// If no neighbour is known after this time, the kernel is asked for one only once in so many rounds.
-const LONELY_AFTER: Duration = Duration::from_secs(10);
-const LONELY_ROUNDS: usize = 5;
 /// A timer that is this late shows that this host has paused.
 const PAUSE: Duration = Duration::from_millis(300);
 
@@ -418,10 +414,7 @@ impl ClientProbe {
                 network.ask_all(now, arp, out);
             }
             network.repeat(now, arp, out);
-            // Where nobody else has shown up so far, a look in every round would only cost time.
-            let is_lonely = !network.has_neighbour() && now >= network.since() + LONELY_AFTER;
-            let may_list = !is_lonely || self.rounds.is_multiple_of(LONELY_ROUNDS);
-            if is_round && may_list && network.needs_neighbours() {
+            if is_round && network.begin_search(now) {
                 out.push(Action::ListNeighbours(*index));
             }
             let mut others = host.others().map(|node| &host.config().nodes[node.index()].name);
@@ -486,7 +479,7 @@ impl ClientProbe {
         let is_new_holder = lookout.set_holder(hash);
         let is_round = probe.round_at.take_if(|at| now >= *at).is_some() || is_new_holder;
         let is_asking = is_new_holder || is_round && !probe.is_resting;
-        if let Some(hash) = hash.filter(|_| is_asking) {
+        if is_asking && let Some(hash) = hash {
             let others = self.reports.sightings(now, lookout.group(), hash).map(|s| s.sighting);
             let suspects: Vec<IpAddr> =
                 others.filter(|s| s.finding.is_silent()).map(|s| s.address).collect();

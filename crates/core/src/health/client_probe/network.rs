@@ -4,6 +4,7 @@
 //! and this host hears it.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
 
 use vipd_formats::config::Net;
 use vipd_formats::types::{Family, IfIndex, Instant, Mac, is_link_local};
@@ -18,6 +19,9 @@ use super::question::{Question, RETRY};
 
 /// How many machines without vipd are asked at a time.
 const MAX_NEIGHBOURS: usize = 3;
+/// If a search has found no neighbour for this long, the kernel is asked only once in the next time.
+const LONELY_AFTER: Duration = Duration::from_secs(10);
+const LONELY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Another machine on the network.
 #[derive(Debug)]
@@ -66,6 +70,9 @@ pub(super) struct Network {
     asked_at: Instant,
     /// When a question last went past the budget for ARP.
     urged_at: Instant,
+    /// Since when a neighbour is needed, and none is known.
+    lonely_since: Option<Instant>,
+    searched_at: Instant,
 }
 
 impl Network {
@@ -80,6 +87,8 @@ impl Network {
             machines,
             asked_at: Instant::BOOT,
             urged_at: Instant::BOOT,
+            lonely_since: None,
+            searched_at: Instant::BOOT,
         }
     }
 
@@ -164,8 +173,25 @@ impl Network {
     }
 
     /// Whether a machine without vipd is needed as the third one, and none is known that may answer.
-    pub(super) fn needs_neighbours(&self) -> bool {
+    fn needs_neighbours(&self) -> bool {
         !self.has_enough_hosts() && self.neighbours().all(|machine| machine.neighbour.is_lost())
+    }
+
+    /// Returns whether to ask the kernel for neighbours in this round. Where nobody else shows up, a
+    /// look in every round would only cost time.
+    pub(super) fn begin_search(&mut self, now: Instant) -> bool {
+        let is_needed = self.needs_neighbours();
+        if !is_needed || self.has_neighbour() {
+            self.lonely_since = None;
+            return is_needed;
+        }
+
+        let is_lonely = now >= *self.lonely_since.get_or_insert(now) + LONELY_AFTER;
+        if is_lonely && now < self.searched_at + LONELY_INTERVAL {
+            return false;
+        }
+        self.searched_at = now;
+        true
     }
 
     /// Takes machines that may answer, if they are needed. They replace those that do not.
