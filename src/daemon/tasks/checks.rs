@@ -70,7 +70,7 @@ impl Drop for Running {
 /// What the task of a check and its owner share.
 #[derive(Debug, Default)]
 struct Shared {
-    is_one_of_few: bool,
+    is_one_of_few: AtomicBool,
     run_now_requested: AtomicBool,
     wake: Notify,
     /// See [`Config::check_patience`]. The check keeps its verdict when this changes.
@@ -114,14 +114,14 @@ impl Checks {
             let runs = same.unwrap_or_else(|| self.start(check.clone(), config));
             *lock(&runs.shared.watched) = Some(Watched::by(check, config));
             *lock(&runs.shared.patience) = config.check_patience(check);
+            runs.shared.is_one_of_few.store(config.checks.len() <= FEW, Ordering::Relaxed);
             running.insert(check.name.clone(), runs);
         }
     }
 
     fn start(&self, check: config::Check, config: &Config) -> Running {
         let prober = Prober::in_file(&check, config);
-        let shared =
-            Arc::new(Shared { is_one_of_few: config.checks.len() <= FEW, ..Shared::default() });
+        let shared = Arc::new(Shared::default());
 
         let boot = Arc::clone(&self.boot);
         let inbox = self.inbox.clone();
@@ -231,8 +231,8 @@ async fn run(
 
         draw = draw.wrapping_add(GOLDEN);
         let (now, interval) = (clock::now(), runs.pause());
-        let joins_tick =
-            shared.is_one_of_few && passed == Some(true) && interval.subsec_nanos() == 0;
+        let is_one_of_few = shared.is_one_of_few.load(Ordering::Relaxed);
+        let joins_tick = is_one_of_few && passed == Some(true) && interval.subsec_nanos() == 0;
         let pause =
             if joins_tick { until_tick(now, interval) } else { until_next(now, interval, draw) };
         tokio::select! {

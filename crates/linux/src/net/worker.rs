@@ -250,10 +250,13 @@ impl WorkerThread {
                 Ok(first) => first,
                 Err(mpsc::RecvTimeoutError::Timeout) => {
                     let may_be_short = !self.have_links_changed() && is_short.next() == Some(true);
-                    let gate = self.setup.gate.as_mut().filter(|_| may_be_short);
-                    match gate.and_then(|gate| gate.confirm()) {
-                        Some(status) => self.report_gate(Ok(status)),
-                        None => self.check_gate(),
+                    if may_be_short
+                        && let Some(status) =
+                            self.setup.gate.as_mut().and_then(|gate| gate.confirm())
+                    {
+                        self.report_gate(Ok(status));
+                    } else {
+                        self.check_gate();
                     }
                     check_at = clock::now() + GATE_INTERVAL;
                     continue;
