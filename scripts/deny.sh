@@ -1,6 +1,7 @@
 #!/bin/sh
-# Checks the licences and sources of all dependencies against deny.toml. If cargo-deny is missing, it
-# is installed below target/: ready-made with micromamba, or else from source, which takes minutes.
+# Checks the licences and sources of all dependencies against deny.toml, or what the arguments name,
+# such as `advisories`. If cargo-deny is missing, it is installed below target/: ready-made with
+# micromamba, or else from source, which takes minutes.
 set -eu
 cd "$(dirname "$0")/.."
 VERSION=0.19.0
@@ -15,4 +16,5 @@ if ! command -v cargo-deny >/dev/null; then
         $CARGO install --locked --debug --root "$dir" --version $VERSION cargo-deny
     fi
 fi
-$CARGO deny --locked --workspace check licenses sources
+[ $# -gt 0 ] || set -- licenses sources
+$CARGO deny --locked --workspace check "$@"

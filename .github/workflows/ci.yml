@@ -5,6 +5,9 @@ on:
   push:
     branches: [main]
   pull_request:
+  # A new advisory can concern a dependency that has not changed.
+  schedule:
+    - cron: "0 5 * * 1"
 
 permissions:
   contents: read
@@ -36,6 +39,9 @@ jobs:
           rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
           rustup default "$version"
       - run: make ${{ matrix.target }}
+      # This needs the database of RustSec, so .ci/run, which must work offline, leaves it out.
+      - if: matrix.target == 'deny'
+        run: scripts/deny.sh advisories
 
   # The tests install packages of Debian 12, make network namespaces and load BPF programs. Some mount
   # a freezer of cgroup version 1, which a private cgroup namespace forbids.
