@@ -136,7 +136,7 @@ tests:
           - exp_labels: { severity: critical, job: vipd, group: pg }
             exp_annotations:
               summary: "pg is served by 2 hosts"
-              description: "With plain VRRP this happens while the network between the hosts is cut. With a lease it is a bug: report it."
+              description: "Without a lease this happens while the network between the hosts is cut. With a lease it is a bug: report it."
 
   - name: a firewall keeps Prometheus from the host that serves
     interval: 5s

@@ -38,7 +38,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.group }} is served by {{ $value }} hosts"
-          description: "With plain VRRP this happens while the network between the hosts is cut. With a lease it is a bug: report it."
+          description: "Without a lease this happens while the network between the hosts is cut. With a lease it is a bug: report it."
 
       # Not during an outage: then the alerts above are enough. A problem that comes back within a minute counts as one.
       # A host that cannot serve reports that itself, so the warnings of the others are left out.

@@ -56,7 +56,7 @@ fn result(check: &CheckStatus) -> Cell {
 
 fn effect(check: &CheckStatus) -> String {
     match (check.effect.known(), check.weight) {
-        (Some(EffectKind::Disqualify), _) => "unfit".to_owned(),
+        (Some(EffectKind::Disqualify), _) => "unhealthy".to_owned(),
         (_, Some(weight)) => format!("penalty {weight}"),
         (_, None) => check.effect.to_string(),
     }

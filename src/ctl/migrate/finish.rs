@@ -47,8 +47,12 @@ pub(super) async fn finish(common: &Common, args: &MigrateArgs) -> Result<u8, Fa
     let has_begun = |status: &Status| {
         status.groups.iter().all(|group| group.lease.is_some() || !group.routers.is_empty())
     };
-    wait_for(&client, has_begun, "the lease has not begun, and plain VRRP still elects the holder")
-        .await?;
+    wait_for(
+        &client,
+        has_begun,
+        "the lease has not begun, so two hosts may still serve if the network is cut",
+    )
+    .await?;
     say(
         common,
         "The migration is complete: a host now serves only with the votes of a majority.\n",

@@ -74,7 +74,7 @@ impl Shell {
         let plain: Vec<_> = plain.iter().map(String::as_str).collect();
         if let Err(error) = self.plain_groups.write(&plain) {
             tracing::error!(
-                "cannot store which groups use plain VRRP: {error}. Clients notice nothing now, \
+                "cannot store which groups have no lease: {error}. Clients notice nothing now, \
                  but after a restart of vipd this host could serve without a lease. Let vipd \
                  write to /run/vipd, then stop and start it"
             );

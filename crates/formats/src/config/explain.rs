@@ -64,6 +64,25 @@ impl Config {
         out
     }
 
+    fn safety(&self, group: &Group) -> &'static str {
+        let is_pair = self.nodes.len() == 2 && self.has_channel() && group.routers.is_empty();
+        match group.safety {
+            Safety::Vrrp if is_pair => {
+                "vrrp, as a pair: if the two nodes lose all contact, both hold the addresses"
+            }
+            Safety::Vrrp => {
+                "vrrp: if the network between the nodes fails, two of them may hold the addresses"
+            }
+            Safety::Lease => {
+                "lease: a node holds the addresses only while a majority of the voters grants it"
+            }
+            Safety::LeaseFence => {
+                "lease+fence: as lease, and a lost holder is replaced only after it has been powered \
+                 off"
+            }
+        }
+    }
+
     fn explain_lease(&self, out: &mut Vec<String>) {
         let lease = &self.lease;
         let voters: Vec<_> = self
@@ -219,7 +238,7 @@ impl Config {
             out.push(format!("  planned moves open connections have {} to finish", show(time)));
         }
         addresses(group, out);
-        out.push(format!("  safety        {}", safety(group.safety)));
+        out.push(format!("  safety        {}", self.safety(group)));
         if let Some((_, best_backup)) = order.get(1) {
             let after = match group.safety {
                 Safety::Vrrp => silence(group, **best_backup),
@@ -325,21 +344,6 @@ fn preemption(group: &Group) -> String {
             "on: a healthy node of higher priority takes over after {}",
             show(group.preempt_delay)
         )
-    }
-}
-
-fn safety(safety: Safety) -> &'static str {
-    match safety {
-        Safety::Vrrp => {
-            "vrrp: if the network between the nodes fails, two of them may hold the addresses"
-        }
-        Safety::Lease => {
-            "lease: a node holds the addresses only while a majority of the voters grants it"
-        }
-        Safety::LeaseFence => {
-            "lease+fence: as lease, and a lost holder is replaced only after it has been powered \
-             off"
-        }
     }
 }
 

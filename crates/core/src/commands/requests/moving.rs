@@ -147,7 +147,7 @@ pub fn check_move(status: &Status, group: &str, node: &str) -> Result<String, St
         None if found.follows_database => Err(follows_database(group)),
         None => Err(format!("{node} cannot hold {group} now. `vipctl status` on {node} says why")),
         Some(1) => Err(format!(
-            "{node} is unfit (a check, its proxy or an address fails), or was until a moment ago, so \
+            "{node} is unhealthy (a check, its proxy or an address fails), or was until a moment ago, so \
              {group} would not stay there. `vipctl explain {group}` says what to repair"
         )),
         Some(p) if preempt && current.is_some_and(|higher| higher > as_holder(found, node, p)) => {

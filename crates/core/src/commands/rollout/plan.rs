@@ -294,7 +294,7 @@ pub fn costs(old: &Config, new: &Config) -> Vec<String> {
         let Some(is) = new.groups.iter().find(|is| is.name == was.name) else { continue };
         if was.safety.is_leased() && is.safety == Safety::Vrrp {
             costs.push(format!(
-                "{} changes from a lease to plain VRRP: from then on, two hosts serve it while the \
+                "{} gives up its lease: from then on, two hosts serve it while the \
                  network between them is cut",
                 is.name
             ));

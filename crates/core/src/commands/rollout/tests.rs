@@ -182,7 +182,7 @@ fn the_plan_says_what_clients_notice() {
     assert_eq!(costs("\"192.168.34.85/24\"", added), [""; 0]);
     assert!(costs("34.85/24", "34.86/24")[0].starts_with("192.168.34.85 is removed"));
     assert!(costs("vrid = 85", "vrid = 86")[0].starts_with("postgres restarts"));
-    assert!(costs("vrid = 85", "vrid = 85\nsafety = \"vrrp\"")[0].contains("plain VRRP"));
+    assert!(costs("vrid = 85", "vrid = 85\nsafety = \"vrrp\"")[0].contains("gives up its lease"));
     assert_eq!(costs("postgres", "renamed").len(), 1);
     assert_eq!(costs("hap3", "hap4"), [""; 0]);
     let third = "[[node]]\nname = \"hap3\"\naddress = \"192.168.34.134\"\n";

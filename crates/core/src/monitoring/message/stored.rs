@@ -56,7 +56,7 @@ impl Purpose {
                 "Clients notice nothing, but earlier failures of a proxy may be forgotten"
             }
             Self::Leased => {
-                "If a group changed to plain VRRP while vipd was stopped here, two hosts may serve \
+                "If a group gave up its lease while vipd was stopped here, two hosts may serve \
                  it until all have the same file"
             }
             Self::Applied => {

@@ -377,12 +377,12 @@ impl From<OldSafety<'_>> for Words {
             OldSafety::StillPlain { groups } => warn(
                 Name::SafetyWaits,
                 format!("the lease for {} has not begun yet", groups.join(", ")),
-                "Clients are served by plain VRRP, so two hosts may serve if the network is cut",
+                "Clients are served without a lease, so two hosts may serve if the network is cut",
                 "Start vipd with this file on all hosts. `vipctl config` shows which have it",
             ),
             OldSafety::StillLeased { nodes } => warn(
                 Name::SafetyWaits,
-                format!("plain VRRP begins when this file is also on {}", nodes.join(", ")),
+                format!("the lease is given up when this file is also on {}", nodes.join(", ")),
                 "Until then, clients are served only with the votes of a majority",
                 "Load the file there. If that host is off, run `vipctl reload --yes` here",
             ),

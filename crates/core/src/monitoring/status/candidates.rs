@@ -32,7 +32,7 @@ pub struct CandidateStatus {
     /// The effective priority; `None` if the node cannot take the group, or its priority is
     /// unknown.
     pub priority: Option<Priority>,
-    /// The penalty for failing checks; `None` also if the node is unfit.
+    /// The penalty for failing checks; `None` also if the node is unhealthy.
     #[serde(flatten, serialize_with = "Penalty::write", deserialize_with = "Penalty::read")]
     #[cfg_attr(feature = "schema", schemars(with = "Penalty<Option<u8>>"))]
     pub penalty: Option<u8>,

@@ -374,7 +374,7 @@ pub struct GroupStatus {
     pub interface: Option<String>,
     /// The configured priority of this node.
     pub priority: Priority,
-    /// The effective priority; 1 if this node is unfit.
+    /// The effective priority; 1 if this node is unhealthy.
     pub effective_priority: Priority,
     /// The Active node, by name or address; `None` if none is known.
     pub active: Option<String>,

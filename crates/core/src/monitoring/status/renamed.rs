@@ -42,7 +42,7 @@ renamed!(Candidates {
 });
 
 renamed!(Penalty {
-    /// The penalty for failing checks; `None` also if the node is unfit.
+    /// The penalty for failing checks; `None` also if the node is unhealthy.
     penalty, was points
 });
 

@@ -233,7 +233,7 @@ pub enum HostState {
     Ready,
     /// A check or its proxy fails, so it takes over only if no other host can, or not at all.
     Unfit,
-    /// It works again, but still counts as unfit until it has worked for a while.
+    /// It works again, but still counts as unhealthy until it has worked for a while.
     Recovering,
     /// It cannot vote or take over now: it has just started, its reports are late, it has no
     /// majority, or its interface is down.

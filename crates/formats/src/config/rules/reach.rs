@@ -53,7 +53,7 @@ fn group(file: &FileKeys, group: &GroupKeys, found: &mut Vec<Diagnostic>) {
     }
     if !super::safety(file, group).is_leased() {
         let d = Diagnostic::error(group.place(), format!("`{key}` needs a lease"))
-            .label("with plain VRRP, two holders would take the addresses from each other");
+            .label("without a lease, two holders would take the addresses from each other");
         found.push(d.help("use `safety = \"lease\"`, with three nodes or two and a `[[witness]]`"));
     }
     let unused = [

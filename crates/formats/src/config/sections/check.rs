@@ -90,7 +90,7 @@ table! {
         dns: Field<SocketAddr> = key("dns", Text(&SOCKET)).probe().example("127.0.0.1:53");
         /// Passes if HAProxy answers on this admin socket, and has finished its first round of
         /// checks. Before that, it considers every server up. Without `backend`, a node is also
-        /// unfit if it has had no server up for 10 s while another node has had one.
+        /// unhealthy if it has had no server up for 10 s while another node has had one.
         haproxy: Field<PathBuf> =
             key("haproxy", Text(&PATH)).probe().example("/run/haproxy/admin.sock");
         /// For `haproxy`: the backend that must have enough `servers`.
@@ -197,8 +197,8 @@ table! {
         /// resulting time.
         fast_interval: Field<Duration> = key("fast-interval", time(10, HOUR))
             .otherwise("a fifth of `interval`").example("200ms");
-        /// The time limit of a run. After that the run has failed, and a script is killed with all
-        /// its children.
+        /// The time limit of a run. After that the run has failed, and a script is killed with
+        /// its process group.
         timeout: Field<Duration> = key("timeout", time(10, HOUR))
             .otherwise("three tenths of `interval`, from 100ms to 300ms; for `run` 5s")
             .example("1s");

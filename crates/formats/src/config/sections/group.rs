@@ -38,8 +38,8 @@ table! {
         addresses: Vec<AddressEntry> =
             key("addresses", list(&Kind::Either(&VIRTUAL, &ADDRESS), 1, MANY))
             .required().example(r#"["192.168.34.85/24"]"#);
-        /// How the group is protected against split brain. With "vrrp", both sides of a broken
-        /// network may serve. With "lease", a node serves only while a majority votes for it. With
+        /// How the group is protected against split brain. With "vrrp", which a pair uses, both sides of
+        /// a broken network may serve. With "lease", a node serves only while a majority votes for it. With
         /// "lease+fence", a lost holder is also powered off before it is replaced.
         safety: Field<Safety> = key("safety", Safety::WORDS)
             .otherwise("\"lease\" with three voters or more, nodes and witnesses, and no \
@@ -108,8 +108,8 @@ table! {
         /// addresses move only to a node whose penalty is lower by more than this number.
         stickiness: Field<u8> = key("stickiness", int(0, 253)).default("0").example("10");
         /// How long a node waits after its checks pass again before it takes the addresses from a
-        /// holder that works. The time doubles after each relapse, up to 32 times. Before it replaces a
-        /// failing holder, a node waits only for one more interval of the check.
+        /// holder that works. The time doubles after each relapse, up to 32 times. It does not apply
+        /// while the holder fails, too.
         recovery_delay: Field<Duration> = key("recovery-delay", time(0, HOUR))
             .otherwise("twice what the slowest check takes to notice").example("10s");
         /// How often per minute vipd restores an address that another program deletes, before it
@@ -499,7 +499,7 @@ impl Group {
 /// How a group is protected against two holders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Safety {
-    /// Plain VRRP: if the network between the nodes fails, two of them may hold the addresses.
+    /// No lease, as in a pair: if the network between the nodes fails, two of them may hold the addresses.
     Vrrp,
     /// A node holds the addresses only while a majority of the voters grants it.
     Lease,

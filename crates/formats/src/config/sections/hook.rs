@@ -35,7 +35,7 @@ table! {
         /// The nodes on which it is called.
         nodes: List<String> =
             key("nodes", super::NODES).otherwise("all").example(r#"["hap1"]"#);
-        /// The time limit of a call. After that, a script is killed with all its children.
+        /// The time limit of a call. After that, a script is killed with its process group.
         timeout: Field<Duration> = key("timeout", time(100, HOUR)).default("30s").example("10s");
         /// Whether the script runs like a notify script of keepalived: later calls do not wait for its
         /// end, and its exit status is ignored.

@@ -86,7 +86,7 @@ fn pacemaker(plain: &str) -> &'static str {
         "pcmk-delay-max" => "write `random-delay` under `[fencing]`",
         _ if plain.ends_with("-timeout") => "write `timeout`",
         _ if plain.ends_with("-retries") => "write `attempts`",
-        _ => "remove it: \"From Pacemaker\" in fencing.md shows the replacement",
+        _ => "remove it: \"Fencing\" in conversion.md shows the replacement",
     }
 }
 
