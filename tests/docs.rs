@@ -316,7 +316,7 @@ fn every_path_mentioned_exists() {
 
 #[test]
 fn the_first_configuration_is_the_minimal_example() {
-    let page = read("docs/guides/install.md");
+    let page = read("docs/reference/configuration.md");
     let block = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next());
     assert_eq!(block.expect("the page shows a configuration"), read("conf/minimal.toml"));
 }

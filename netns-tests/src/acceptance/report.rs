@@ -93,7 +93,8 @@ const EXPLANATION: &str = "\
 - **stuck**: how long a client without a time limit still waited for an answer that could no longer come
 - **lock**: the longest time in which a client did not have its lock and could not get it again
 - **repair**: the longest time without a write while the event was undone, for example when the host returned
-- **cut**: how many of 13 open connections ended
+- **cut**: how many of 13 open connections ended. These clients never close theirs, so a planned move cuts them, too, once they
+  have had the 30 s of `graceful` to finish
 - **two hosts**: how long two load balancers answered for the address at once
 - Clients ask every 50 ms, and a gap includes that pause and the login. The open connections are a second old at least:
   vipd [does not know](../docs/guides/connections.md) those of the last half second before a loss

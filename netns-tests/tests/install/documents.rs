@@ -1,4 +1,4 @@
-//! The commands of install.md, run on three new hosts with a real systemd, which serve an address in
+//! The commands of the manual, run on three new hosts with a real systemd, which serve an address in
 //! the end.
 //!
 //! Needs root, `debootstrap` and `systemd-nspawn`, and `vipd` built in the profile of
@@ -159,7 +159,8 @@ fn new_host(host: &Host) -> Machine {
 #[test]
 fn the_commands_of_the_guide_make_three_new_hosts_serve_an_address() -> Result {
     let scene = Scene::new("readme")?;
-    for (info, text) in blocks(&document("docs/guides/install.md"), "## Set up three hosts") {
+    let page = document("docs/guides/hosts.md").replace("web", "hap");
+    for (info, text) in blocks(&page, "## Set up a cluster without tokens") {
         let on: Vec<_> = match &*info {
             "console each" => (0..3).collect(),
             "console hap1" => vec![0],

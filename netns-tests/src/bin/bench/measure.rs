@@ -73,7 +73,7 @@ pub(crate) struct Measure {
     pub(crate) never: bool,
     /// For a target that vipd does not reach yet: the worst ratio, or else median, that `--check`
     /// accepts. It lies about a fifth above the recorded median, and 5 % below it for a throughput.
-    /// docs/reference/performance.md must explain the miss.
+    /// netns-tests/benchmark.md must explain the miss.
     pub(crate) tolerated: Option<f64>,
     /// What vipd is compared with.
     pub(crate) peer: String,

@@ -121,6 +121,6 @@ pub(crate) fn totals(verdicts: &[Verdict]) {
         count(Verdict::Failed)
     );
     if count(Verdict::Missed) > 0 {
-        println!("docs/reference/performance.md explains the missed ones.");
+        println!("netns-tests/benchmark.md explains the missed ones.");
     }
 }

@@ -61,7 +61,7 @@ pub(super) enum Kind {
 pub(super) enum Excuse {
     /// checks.md: an `http` check fails in an overload, and each host is tried once.
     HttpCheckInOverload,
-    /// checks.md: a full nginx is noticed up to a minute late.
+    /// limits.md: a full nginx is noticed up to a minute late.
     FullNginx,
     /// checks.md: only a check through HAProxy sees clients in the queue of a server.
     ServerQueue,
@@ -69,7 +69,7 @@ pub(super) enum Excuse {
     HangInDoubt,
     /// checks.md: after a failure on each host, moves are paused.
     MovesPaused,
-    /// checks.md: the probe cannot judge a port behind a rate limit.
+    /// limits.md: the probe cannot judge a port behind a rate limit.
     ProbeRateLimited,
 }
 
