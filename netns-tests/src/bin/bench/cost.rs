@@ -75,20 +75,20 @@ const TARGETS: [Targets; 2] = [
     Targets {
         hosts: 2,
         name: "two hosts",
-        cpu: [bounds(1.0, 2.1), bounds(1.0, 1.5)],
-        wake_ups: bounds(14.0, 36.0),
-        packets: bounds(16.0, 32.0),
+        cpu: [bounds(1.0, 1.7), bounds(1.0, 1.4)],
+        wake_ups: bounds(14.0, 30.0),
+        packets: bounds(16.0, 27.0),
         memory: bounds(1.5, 1.9),
-        cpu_with_clients: bounds(1.3, 2.1),
+        cpu_with_clients: bounds(1.3, 1.9),
     },
     Targets {
         hosts: 3,
         name: "three hosts",
-        cpu: [bounds(1.5, 3.7), bounds(1.3, 2.7)],
-        wake_ups: bounds(22.0, 58.0),
-        packets: bounds(45.0, 133.0),
+        cpu: [bounds(1.5, 2.3), bounds(1.3, 2.1)],
+        wake_ups: bounds(22.0, 37.0),
+        packets: bounds(45.0, 94.0),
         memory: bounds(1.5, 1.9),
-        cpu_with_clients: bounds(1.3, 1.6),
+        cpu_with_clients: bounds(1.3, 1.7),
     },
 ];
 
