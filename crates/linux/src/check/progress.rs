@@ -16,6 +16,8 @@ use super::{Kind, Limit, ProbeError, ProbeResult};
 /// How often the test port gets a connection, and how long that stays open.
 const TEST_INTERVAL: Duration = Duration::from_mins(1);
 const TEST_TIME: Duration = Duration::from_millis(50);
+/// A proxy that was full is tested again this soon, because being full excuses a silent port.
+const FULL_INTERVAL: Duration = Duration::from_secs(5);
 /// A closed port is looked at this often, because a restart has only a second to open it.
 const CLOSED_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -73,7 +75,6 @@ impl ProgressCheck {
     async fn test(&mut self, look: &Look) {
         let Some(port) = self.what.test_port.filter(|_| look.at >= self.test_at) else { return };
         let Some(mut stream) = connect(look, port).await else { return };
-        self.test_at = look.at + TEST_INTERVAL;
 
         let is_closed = matches!(timeout(TEST_TIME, stream.read_u8()).await, Ok(Err(_)));
         if !is_closed {
@@ -81,6 +82,9 @@ impl ProgressCheck {
         } else if self.reception == Reception::Kept {
             self.reception = Reception::TurnedAway;
         }
+
+        let is_full = self.reception == Reception::TurnedAway;
+        self.test_at = look.at + if is_full { FULL_INTERVAL } else { TEST_INTERVAL };
     }
 }
 

@@ -132,3 +132,10 @@ fn proxies_fail_while_one_host_runs_d4c73ce() -> Result {
     let steps = [(Hang, Holder), (CrashWithBrokenFile, Holder), (LoseApplication, Holder)];
     passes_with(&story(Haproxy, &[AdminSocket], &steps), &[guide::old_package("d4c73ce")])
 }
+
+#[test]
+#[ignore = "takes long with the others: make test-slow"]
+fn a_firewall_closes_the_port_of_an_nginx_that_has_just_been_full() -> Result {
+    let steps = [(ClosePort, Holder), (Fill, Backup), (ClosePort, Holder)];
+    passes(&Story { hosts: 3, ..story(Nginx, &[TwoPorts, LowLimit], &steps) })
+}
