@@ -49,8 +49,12 @@ pub(super) fn is_briefly_away(status: &Status, host: &Host) -> bool {
     let is_restarting =
         host.state == HostState::NotReady && restarted.is_some_and(|at| status.now < at + RESTART);
 
-    let mut voters = status.voting.iter().flat_map(|voting| &voting.voters);
-    let is_late = voters.any(|v| v.name == host.name && v.settled && is_overdue(status, v));
+    let is_late = status.voting.as_ref().is_some_and(|voting| {
+        let term = Duration::from_micros(voting.term_us);
+        let Some(voter) = voting.voters.iter().find(|v| v.name == host.name) else { return false };
+        let is_tolerated = voter.heard.is_none_or(|at| status.now.since(at) <= term);
+        voter.settled && is_overdue(status, voter) && is_tolerated
+    });
     is_restarting || (is_late && matches!(host.state, HostState::NotReady | HostState::Serves))
 }
 

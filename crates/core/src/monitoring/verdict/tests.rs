@@ -153,6 +153,7 @@ fn a_host_with_late_reports_does_not_count_for_the_rest_of_a_long_lease() {
     for (version, silent_ms, state, may_fail) in [
         ("0.3.0", 400, HostState::Ready, 1),
         ("0.3.0", 800, HostState::NotReady, 0),
+        ("0.3.0", 3200, HostState::NotReady, 0),
         ("0.2.0", 1600, HostState::Ready, 1),
         ("0.2.0", 2100, HostState::NotReady, 0),
     ] {
@@ -178,5 +179,8 @@ fn a_host_with_late_reports_does_not_count_for_the_rest_of_a_long_lease() {
         status.groups[0].may_fail = Some(1);
         let summary = summary(&status);
         assert_eq!((summary.hosts[1].state, summary.groups[0].may_fail), (state, Some(may_fail)));
+
+        // A silence that has outlasted the lease is no mere pause.
+        assert_eq!(summary.groups[0].state == State::Ok, silent_ms < 3000, "{silent_ms}");
     }
 }
