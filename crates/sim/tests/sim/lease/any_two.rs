@@ -153,7 +153,9 @@ pub(crate) fn witness_stops(world: &mut World) {
     for host in others {
         world.power_on(host);
     }
-    serves_on(world, holder, 8000 * MS, "the others boot");
+    // They wait for a vote after their boot, and for another one between two changes of the record.
+    let time_to_return = (8000 * MS).max(3 * world.vote());
+    serves_on(world, holder, time_to_return, "the others boot");
     world.power_off(holder);
     expect_holder(world, LIMIT, "the hosts had returned and the holder failed");
 }
