@@ -55,6 +55,7 @@ fi
 architecture=${architecture:-$(dpkg --print-architecture)}
 doc=$root/usr/share/doc/vipd
 rm "$doc/LICENSE-MIT" "$doc/LICENSE-APACHE"
+sed -E -i 's/\]\(LICENSE-[A-Z]+\)/](copyright)/g' "$doc/README.md"
 sed -n '/^Permission/,$ { s/^$/./; s/^/ /; p; }' LICENSE-MIT >"$stage/mit"
 sed -e "/@MIT@/ { r $stage/mit" -e 'd; }' packaging/copyright >"$doc/copyright"
 # Tools of Debian need this form. The changes themselves are in CHANGELOG.md.
