@@ -311,7 +311,9 @@ impl ArpBudget {
             Subject::Machine if self.can_ping => {
                 let is_enough = target.send_ping(now, request, out);
                 // A question to all cards follows a missing answer, or is for the kernel's table.
-                needs_arp = !is_enough || request.mac.is_none();
+                let is_to_all = request.mac.is_none();
+                // Many hosts stay out of each other's way only while they use their turns.
+                needs_arp = !is_enough || is_to_all || self.hosts.len() > FEW_HOSTS;
             }
             Subject::Machine => {}
             Subject::Address(ping) => {
