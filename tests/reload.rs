@@ -359,7 +359,6 @@ const SENDERS: [&str; 7] = [
 /// second node, meets other holders, fails its checks, loses its link, and stops.
 fn behaviour_of(mut rig: Rig, config: &Config) -> String {
     const SETTLE: Duration = Duration::from_secs(6);
-    let checks: Vec<_> = config.checks.iter().map(|check| check.name.as_str()).collect();
     let mut story = String::new();
 
     rig.wait(STORY_BEGINS.since(rig.now));
@@ -377,7 +376,9 @@ fn behaviour_of(mut rig: Rig, config: &Config) -> String {
 
     rig.wait(SETTLE);
     rig.take();
-    checks.iter().for_each(|name| rig.check(name, false));
+    for check in &config.checks {
+        rig.check(&check.name, false);
+    }
     rig.wait(SETTLE);
     story += &observe("failing", &mut rig);
 

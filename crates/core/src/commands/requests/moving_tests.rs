@@ -74,7 +74,8 @@ fn a_group_can_move_to_a_live_fit_node_that_would_keep_it() {
     let up = status(true, [Some(130), Some(140), None]);
     assert_eq!(check_move(&up, "postgres", "hap2").unwrap(), "hap1");
     assert!(
-        refused(&status(false, [Some(150), Some(1), None]), "postgres", "hap2").contains("unfit")
+        refused(&status(false, [Some(150), Some(1), None]), "postgres", "hap2")
+            .contains("unhealthy")
     );
     assert!(
         refused(&status(false, [Some(150), None, None]), "postgres", "hap2").contains("cannot")
