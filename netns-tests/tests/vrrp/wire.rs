@@ -142,6 +142,12 @@ impl Scene {
     }
 }
 
+fn is_ping_to_hap2(frame: &Frame) -> bool {
+    let has = |at: usize, bytes: &[u8]| frame.bytes.get(at..at + bytes.len()) == Some(bytes);
+    let is_icmp = has(12, &[0x08, 0x00]) && has(23, &[1]);
+    frame.outgoing && is_icmp && has(30, &[192, 168, 34, 133]) && has(34, &[8])
+}
+
 /// Checks every frame.
 fn assert_sound(sent: &Sent) {
     assert_eq!(sent.get("_ws.malformed"), "", "{sent:?}");
@@ -190,6 +196,7 @@ fn every_packet_from_start_to_stop_is_valid_and_on_time() -> Result {
     let scene = Scene::new("wire-life")?;
     let addresses = [VIP_NET, "192.168.34.86/24", VIP6_NET, "fd00:34::86/64"];
     let file = Scene::file(&addresses, "checksum = \"rfc9568\"\n");
+    let pings = Capture::start(&scene.hap1, "eth0", is_ping_to_hap2)?;
     let stop = scene.run(&file, Duration::from_millis(3200))?;
     let sent = scene.sent(true)?;
     sent.iter().for_each(assert_sound);
@@ -240,9 +247,9 @@ fn every_packet_from_start_to_stop_is_valid_and_on_time() -> Result {
         let ip: IpAddr = peer.parse().expect("an address");
         let asked: Vec<&Sent> = sent.iter().filter(|s| s.asks_for() == Some(ip)).collect();
         println!("{peer}: asked {} times", asked.len());
-        // ARP is limited to one question a second, with pings in between.
-        let least = if ip.is_ipv4() { 3 } else { 6 };
-        assert!(asked.len() >= least, "{}", asked.len());
+        // Once ARP has found an IPv4 peer, ping stands in for it.
+        let pinged = if ip.is_ipv4() { pings.frames().len() } else { 0 };
+        assert!(!asked.is_empty() && asked.len() + pinged >= 6, "pinged {pinged} times");
         for question in asked {
             // Never from a virtual address: that would move it in the peer's neighbour cache.
             let source = [question.get("arp.src.proto_ipv4"), question.get("ipv6.src")];
