@@ -10,7 +10,6 @@ const KEY: &str = "graceful = '10m'";
 fn a_standby_and_the_way_back_drain_without_an_option() -> Result {
     for layout in [Layout::Pair, Layout::Lease] {
         let mut site = Site::start("key", layout, &format!("{KEY}\npreempt = true"))?;
-        (site.old, site.new) = (0, 1);
         site.wait_only_holder(site.old)?;
 
         let before = site.connect()?;

@@ -72,6 +72,10 @@ impl Site {
         }
         let count = nodes.hosts.len();
         (0..count).try_for_each(|n| nodes.start_with(n, &config))?;
+        if keys.contains("preempt = true") {
+            // Any host may be the first holder, but only the preferred one keeps the address.
+            wait_until("the address on hap1", TIMEOUT, || Ok(nodes.wait_holder(TIMEOUT)? == 0))?;
+        }
         let old = nodes.wait_ready()?;
         for n in 0..count {
             nodes.ctl(n, &["wait"])?;
