@@ -8,13 +8,17 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use vipd_linux::state::durable;
+use vipd_linux::system::image;
 use zeroize::Zeroizing;
 
 use crate::daemon::rollout::joining::{Token, Welcome};
 
 use super::failure::{Failure, cannot_write};
 
-const FILE: &str = "/run/vipd-join";
+/// In a container, `/run` itself is read-only.
+fn path() -> &'static Path {
+    Path::new(image::choose("/run/vipd-join", "/run/vipd/join"))
+}
 
 /// What an attempt has got. It has no `Debug`, because it is secret.
 #[derive(Serialize, Deserialize)]
@@ -29,7 +33,7 @@ pub(super) struct Attempt {
 impl Attempt {
     /// The last attempt, if it has used the token that was `entered`.
     pub(super) fn with(entered: &Token) -> Option<Self> {
-        let last: Self = serde_json::from_slice(&fs::read(FILE).ok()?).ok()?;
+        let last: Self = serde_json::from_slice(&fs::read(path()).ok()?).ok()?;
         (last.entered == entered.to_string()).then_some(last)
     }
 
@@ -46,7 +50,7 @@ impl Attempt {
 
 /// Whether the last join on this host has not succeeded.
 pub(super) fn exists() -> bool {
-    Path::new(FILE).exists()
+    path().exists()
 }
 
 pub(super) fn remember(
@@ -63,11 +67,11 @@ pub(super) fn remember(
         secrets: secrets.iter().map(|secret| secret.to_vec()).collect(),
     };
 
-    let (path, bytes) = (Path::new(FILE), serde_json::to_vec(&attempt).unwrap_or_default());
-    durable::replace(path, 0o600, &bytes).map_err(|error| cannot_write(path, &error))
+    let bytes = serde_json::to_vec(&attempt).unwrap_or_default();
+    durable::replace(path(), 0o600, &bytes).map_err(|error| cannot_write(path(), &error))
 }
 
 pub(super) fn forget() {
     // Otherwise the next boot removes it.
-    let _ = fs::remove_file(FILE);
+    let _ = fs::remove_file(path());
 }
