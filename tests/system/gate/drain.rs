@@ -333,7 +333,9 @@ fn short_connections_do_not_displace_an_idle_one_without_a_socket() {
                 frame[at..at + 2].copy_from_slice(&port.to_be_bytes());
                 host.wire.send_as(frame, 0);
             }
-            if port % 1000 == 0 {
+            // A busy kernel drops frames if more than 1,000 wait for it, so this lets it catch up.
+            if port % 100 == 0 {
+                assert!(host.passes(Way::In, &frames[3]));
                 host.renew(1);
             }
         }
