@@ -101,9 +101,20 @@ impl Lease {
         }
     }
 
-    /// Sends the addresses of a list to a voter that does not know it, and repeats the request.
-    pub(super) fn send_list(&self, list: ListId, to: VoterIx, out: &mut Vec<Action>) {
+    /// Sends the addresses of a list to a voter that does not know it. That voter had to ignore the
+    /// report and the request for the list, so they are repeated.
+    pub(super) fn send_list(
+        &mut self,
+        now: Instant,
+        list: ListId,
+        to: VoterIx,
+        out: &mut Vec<Action>,
+    ) {
         self.send_addresses(list, to, out);
+        if let Some(report) = self.key(list).and_then(|group| self.report(now, group)) {
+            out.push(Action::Send { to, entry: Entry { list, payload: Payload::Report(report) } });
+        }
+
         let Some((group, more)) = self.requested_group(list) else { return };
         let (Some(group_lease), Some(gate)) = (self.group_leases.get(&group), self.gate) else {
             return;

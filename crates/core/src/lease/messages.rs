@@ -152,7 +152,7 @@ impl Lease {
                 groups.for_each(|group| self.handle_report(now, (group, list), from, report, out));
             }
             &Payload::Move { to } => self.keys(list).for_each(|k| _ = self.order_move(now, k, to)),
-            Payload::ListQuery => self.send_list(list, from, out),
+            Payload::ListQuery => self.send_list(now, list, from, out),
             Payload::Addresses(received) => _ = self.add_addresses(now, list, received),
             Payload::Unresolved(held) => self.answer_unresolved(now, (list, from), held, out),
             Payload::Lend => self.borrow(from, out),

@@ -259,13 +259,46 @@ fn a_file_with_another_voter_interrupts_nothing() {
     assert_eq!(now, moves);
 }
 
-/// The holder reloads at ten moments between two renewals, alone or together with the others.
-#[test]
-fn an_added_address_does_not_wait_for_the_next_renewal() {
+fn file_with_two_addresses() -> Config {
     let mut config = file(3, "");
     let mut added = config.groups[0].addresses[0].clone();
     added.ip = ip("192.0.2.10");
     config.groups[0].addresses.push(added);
+    config
+}
+
+/// The holder loads the file first, as in `vipctl apply`, and then releases its votes for the old list.
+#[test]
+fn the_backups_know_the_holder_while_it_adds_an_address() {
+    let with_lease_of_init = |mut config: Config| {
+        config.lease = config::Lease::of(3 * S);
+        config
+    };
+    for seed in 0..10 {
+        let mut cluster = World::new(seed, with_lease_of_init(file(3, "")), |_, _| {});
+        cluster.run(20 * S);
+        cluster.run_random(S);
+        let holder = cluster.holder().unwrap();
+        let name = cluster.name(holder);
+
+        cluster.step(holder, reload(with_lease_of_init(file_with_two_addresses())));
+        for passed in (0..600).step_by(2) {
+            cluster.run(MS);
+            // Any timer of the holder can lead to the release, also one between two reports.
+            cluster.step(holder, Event::Tick);
+            cluster.run(MS);
+            for backup in others(holder) {
+                let active = &cluster.status(backup).groups[0].active;
+                assert_eq!(active.as_ref(), Some(&name), "seed {seed}, after {passed} ms");
+            }
+        }
+    }
+}
+
+/// The holder reloads at ten moments between two renewals, alone or together with the others.
+#[test]
+fn an_added_address_does_not_wait_for_the_next_renewal() {
+    let config = file_with_two_addresses();
     let interval = config.lease.renewal_interval();
 
     for hosts in [1, 3] {
