@@ -18,9 +18,8 @@ pub struct Loss {
     /// The round of the last regular renewal. Repetitions do not count.
     round: u64,
     is_answered: bool,
-    /// Whether the renewal before was answered. Only then does this one count, so that a pause is a
-    /// single loss, and a voter that is off has none.
-    counts: bool,
+    /// Whether the two renewals before were answered, the earlier one first.
+    answered_before: [bool; 2],
     asked: u32,
     lost: u32,
     /// When the last sample was complete, and its result in per cent.
@@ -34,16 +33,20 @@ impl Loss {
         if round == self.round {
             return;
         }
-        if self.counts {
+
+        // Only a gap of one renewal is a loss. With a longer one, the voter has paused or is off.
+        let [first, second] = self.answered_before;
+        if first {
             self.asked += 1;
-            self.lost += u32::from(!self.is_answered);
+            self.lost += u32::from(!second && self.is_answered);
         }
         if self.asked == SAMPLE {
             self.result = Some((now, 100 * self.lost / SAMPLE));
             (self.asked, self.lost) = (0, 0);
         }
+
         self.round = round;
-        self.counts = std::mem::take(&mut self.is_answered);
+        self.answered_before = [second, std::mem::take(&mut self.is_answered)];
     }
 
     /// The voter has answered a round.

@@ -307,6 +307,17 @@ fn lost_renewals_are_repeated_and_reported_while_a_voter_is_away() {
 }
 
 #[test]
+fn pauses_of_a_voter_are_not_reported_as_lost_renewals() {
+    let (mut world, holder) = settled(0, PATIENT);
+    let voter = (holder + 1) % 3;
+    for _ in 0..20 {
+        world.freeze(voter, 2000 * MS);
+        serves_on(&mut world, holder, 6000 * MS, "a voter pauses");
+        assert_eq!(world.condition(holder, &Name::RenewalsLost), None);
+    }
+}
+
+#[test]
 fn an_own_address_may_be_missing_while_the_lease_lasts() {
     let (mut world, holder) = settled(0, PATIENT);
     let address = KernelAddress { index: ETH0, ip: own(holder), prefix: 24, ours: false };
