@@ -318,6 +318,31 @@ fn two_hosts_with_preemption_reboot_in_turn_without_a_cut() -> Result {
 }
 
 #[test]
+#[ignore = "takes minutes"]
+fn the_job_of_the_manual_reboots_a_host_only_while_the_other_one_is_there() -> Result {
+    let manual = guide::document("docs/guides/operations.md");
+    let line = guide::block(&guide::blocks(&manual, "## Automatic reboots"), "text");
+    let (_, command) = line.split_once(" root ").expect("a line for cron");
+    let command = command.replace("systemctl reboot", "echo would reboot");
+    let reboots = |machine: &Machine| {
+        let as_cron = ["env", "-i", "PATH=/usr/bin:/bin", "sh", "-c", &command];
+        printed(&machine.run(as_cron).expect("the job")).contains("would reboot")
+    };
+
+    let mut site = Site::boot(2)?;
+    site.install_vipd(false);
+    assert!(!reboots(&site.machines[0]), "no update asks for it");
+
+    site.machines[0].sh("touch /run/reboot-required");
+    site.machines[1].begin_reboot().expect("a shutdown");
+    assert!(!reboots(&site.machines[0]), "the other host has not come back");
+
+    site.machines[1].power_on().expect("a boot");
+    assert!(reboots(&site.machines[0]));
+    Ok(())
+}
+
+#[test]
 fn a_shutdown_without_logind_drains_and_a_stop_of_its_unit_does_not() -> Result {
     let mut site = Site::boot(2)?;
     site.install_vipd(false);
