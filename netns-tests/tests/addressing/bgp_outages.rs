@@ -138,6 +138,7 @@ fn the_settings_that_doctor_advises_move_the_address_from_a_host_whose_frr_has_e
     let mut site = Routed::in_two_racks("bgpd")?;
     (site.has_bfd, site.group_keys) = (true, "expire = true");
     site.start_frr_on_nodes(Router::Frr)?;
+    site.wait_ready()?;
     let doctor = site.examine("doctor", 0)?;
     assert!(doctor.contains("`process` check") && doctor.contains("client-probe"), "{doctor}");
 
@@ -162,6 +163,7 @@ fn the_ping_check_that_doctor_advises_moves_the_address_from_a_rack_without_an_u
     let mut site = Routed::in_two_racks("uplink")?;
     site.node_keys = |n| format!("paths = ['192.168.34.{}']", 132 + n);
     site.start_speakers(Router::Frr, ROUTER_AS, 2)?;
+    site.wait_ready()?;
     assert!(site.examine("doctor", 0)?.contains("loses its uplink"));
     site.reload(format!("{}\n[[check]]\nname = 'uplink'\nping = '10.1.9.1'\n", site.config))?;
     assert!(!site.examine("doctor", 0)?.contains("loses its uplink"));
