@@ -169,10 +169,12 @@ impl Bed {
             if let Some(daemon) = &mut self.daemons[index]
                 && !daemon.is_running()
             {
+                let status = daemon.wait(PATIENCE)?;
                 let log = daemon.log();
                 let lines: Vec<&str> = log.lines().collect();
                 let end = lines[lines.len().saturating_sub(20)..].join("\n");
-                return Err(self.error(index, &format!("has ended. The end of its log:\n{end}")));
+                let text = format!("has ended ({status}). The end of its log:\n{end}");
+                return Err(self.error(index, &text));
             }
         }
         Ok(())
