@@ -1,6 +1,7 @@
 //! Large configurations, scarce resources and random faults.
 
 mod missing_resources;
+mod overload;
 mod resources;
 mod scale;
 mod storm;

@@ -27,6 +27,7 @@ use vipd_linux::net::worker::{Completion, Gatekeeper, Setup, Worker};
 use vipd_linux::state::name_list::NameList;
 use vipd_linux::state::vote_store::VoteStore;
 use vipd_linux::system::clock::{self, Timer};
+use vipd_linux::system::pacing::Pacer;
 use vipd_linux::system::{realtime, wake};
 
 use crate::daemon::kernel::gatekeeper::{Deadlines, OpenedGate};
@@ -65,7 +66,7 @@ pub(crate) const READY: usize = 32;
 const FLOOD: usize = 500;
 const WINDOW: Duration = Duration::from_millis(10);
 /// If the core thread runs for so long without waiting, it is stuck, and the kernel kills the
-/// process.
+/// process. One that is merely busy is saved by its [`Pacer`].
 const RUNAWAY: Duration = Duration::from_secs(2);
 /// How long the end of the daemon waits for the removal of the kernel's gate.
 const REMOVAL_LIMIT: Duration = Duration::from_secs(3);
@@ -92,6 +93,7 @@ pub(crate) struct Shell {
     port_error: Option<String>,
     /// When the current window began, and how many packets were read since.
     pub(super) window: (Instant, usize),
+    pacer: Pacer,
     pub(super) exit: bool,
     pub(super) last_lists: LastLists,
     /// Whether it was reported that this kernel cannot close connections.
@@ -184,6 +186,7 @@ impl Shell {
             ports: BTreeMap::new(),
             port_error: None,
             window: (Instant::BOOT, 0),
+            pacer: Pacer::default(),
             exit: false,
             last_lists: LastLists::default(),
             close_error_reported: false,
@@ -290,6 +293,7 @@ impl Shell {
         self.pause_in_flood();
         let mut patience = EpollTimeout::NONE;
         for _ in 0..ROUNDS {
+            self.pacer.pause_if_busy(self.now);
             let mut ready = [EpollEvent::empty(); READY];
             let waited = self.epoll.wait(&mut ready, patience);
             if waited == Ok(0) {

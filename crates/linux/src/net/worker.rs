@@ -16,6 +16,7 @@ use vipd_formats::config::Config;
 use vipd_formats::types::{GroupId, Instant};
 
 use crate::system::clock;
+use crate::system::pacing::Pacer;
 use crate::system::realtime::{self, Refused};
 use crate::system::wake::Sender;
 
@@ -244,6 +245,7 @@ impl WorkerThread {
         self.check_gate();
         let mut is_short = (0..=SHORT_CHECKS).map(|turn| turn < SHORT_CHECKS).cycle();
         let mut check_at = clock::now() + GATE_INTERVAL;
+        let mut pacer = Pacer::default();
         loop {
             let due = if self.have_links_changed() { self.rested_at } else { check_at };
             let first = match queue.recv_timeout(due.since(clock::now())) {
@@ -270,6 +272,7 @@ impl WorkerThread {
             let mut next = self.run(first, &mut std::iter::empty());
             let mut rest = queue.try_iter();
             while let Some(job) = next.take().or_else(|| rest.next()) {
+                pacer.pause_if_busy(clock::now());
                 next = self.run(job, &mut rest);
             }
             if !is_renewal {

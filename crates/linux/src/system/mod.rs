@@ -7,6 +7,7 @@ pub mod hang;
 pub mod image;
 pub mod log;
 pub mod notify;
+pub mod pacing;
 pub mod peer_groups;
 pub mod random;
 pub mod realtime;
