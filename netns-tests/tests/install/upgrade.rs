@@ -300,6 +300,12 @@ fn three_hosts_go_from_d4c73ce_to_this_build_and_back_with_a_patient_lease() -> 
 
 #[test]
 #[ignore = "builds an earlier release: make test-slow"]
+fn three_hosts_go_from_a3777a1_to_this_build_and_back_with_a_patient_lease() -> Result {
+    upgrade_and_roll_back(&Release::earlier("a3777a1", "0.5.0"), PATIENT_LEASE)
+}
+
+#[test]
+#[ignore = "builds an earlier release: make test-slow"]
 fn restarts_get_their_long_term_only_while_no_host_runs_8abf4a6() -> Result {
     let (earlier, lab) = (Release::earlier("8abf4a6", "0.1.0"), Lab::new("restart-term")?);
     let (current, short) = (Release::current(&lab), Duration::from_millis(600));
