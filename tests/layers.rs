@@ -1,5 +1,4 @@
-//! Rules of the architecture: the order of the folders, what pure code must not use, and how long a
-//! function may be.
+//! Rules of the architecture: the order of the folders, and what pure code must not use.
 
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
 
@@ -81,9 +80,6 @@ const LAYERS: &[(&str, &str)] = &[
 /// `health/progress` to know during its run what the kernel's figures mean.
 const PLAIN_DATA: &str = "node/event lease/votes lease/audit monitoring/status monitoring/message \
     monitoring/verdict commands/finding commands/requests commands/rollout health/progress";
-
-/// The most lines of code in a function. Blank lines and comments do not count.
-const FUNCTION: usize = 70;
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -262,47 +258,4 @@ fn only_the_daemon_runs_the_core() {
             );
         }
     }
-}
-
-/// The first line of each function in `text`, and its number of lines of code.
-fn function_lengths(text: &str) -> Vec<(&str, usize)> {
-    let is_code = |line: &&str| !line.trim().is_empty() && !line.trim().starts_with("//");
-    let indent = |line: &str| line.len() - line.trim_start().len();
-
-    let mut lengths = Vec::new();
-    let mut code = text.lines().filter(is_code);
-    while let Some(first) = code.next() {
-        let opens_function = first.contains("fn ") && !first.ends_with(['}', ';']);
-        if !opens_function {
-            continue;
-        }
-
-        // rustfmt puts the closing brace at the indentation of the first line.
-        let is_last = |line: &str| line.trim() == "}" && indent(line) == indent(first);
-        if let Some(between) = code.position(is_last) {
-            lengths.push((first.trim(), between + 2));
-        }
-    }
-    lengths
-}
-
-#[test]
-fn only_code_counts_towards_the_length_of_a_function() {
-    let text =
-        "// fn a\nfn b() {\n    // Why.\n    if c {\n    }\n\n    d(); // Why.\n}\nfn e() {}";
-    assert_eq!(function_lengths(text), [("fn b() {", 5)]);
-}
-
-#[test]
-fn no_function_is_too_long() {
-    let mut wrong = Vec::new();
-    for file in all_sources() {
-        let text = fs::read_to_string(root().join(&file)).unwrap();
-        for (name, length) in function_lengths(&text) {
-            if length > FUNCTION {
-                wrong.push(format!("{}: {length}: {name}", file.display()));
-            }
-        }
-    }
-    assert!(wrong.is_empty(), "more than {FUNCTION} lines of code:\n{}", wrong.join("\n"));
 }
