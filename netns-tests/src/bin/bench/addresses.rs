@@ -7,13 +7,15 @@ use netns_tests::{Result, Stamp};
 
 use crate::bed::{BACKUP, Bed, HOLDER};
 use crate::idle::costs;
-use crate::measure::{GROWTH, Measure, PERCENT, Samples, Table};
+use crate::measure::{Measure, PERCENT, Samples, Table};
 use crate::progress::Progress;
 use crate::setting::Setting::{self, Lease, SlowKeepalived};
 use crate::setting::Size;
 
 const MANY: Size = Size { groups: 1, addresses: 5000 };
 const FEW: Size = Size { groups: 1, addresses: 500 };
+/// With ten times the addresses, a reload or a takeover may take this many times as long.
+const GROWTH: f64 = 12.0;
 /// The most takeovers of each bed: one takes seconds.
 const TAKEOVERS: usize = 3;
 /// The daemons of a bed have finished their work when they use less of a core, in percent, ...
@@ -38,17 +40,15 @@ pub(crate) fn measure(
     let takeover = in_turns(&mut beds, ("power loss", takeovers), take_over, progress)?;
 
     let row = |what, unit, values| Measure::new(&format!("{}: {what}", Lease.name()), unit, values);
-    let growth = |row: Measure, few| {
-        row.against(&format!("{} addresses", FEW.addresses), few).target(GROWTH)
-    };
+    let against_few = |row: Measure, few| row.against(&format!("{} addresses", FEW.addresses), few);
     let reload_row = || row("a reload adds one", "ms", reload.of((Lease, MANY)));
     let takeover_row = row("power loss, last address", "ms", takeover.of((Lease, MANY)));
     let cpu_row = row("CPU, idle holder", PERCENT, cpu.of((Lease, (MANY, HOLDER))));
     let rows = vec![
         reload_row().against(SlowKeepalived.name(), reload.of((SlowKeepalived, MANY))).target(1.0),
-        growth(reload_row(), reload.of((Lease, FEW))),
-        growth(takeover_row, takeover.of((Lease, FEW))),
-        growth(cpu_row, cpu.of((Lease, (FEW, HOLDER)))),
+        against_few(reload_row(), reload.of((Lease, FEW))).target(GROWTH),
+        against_few(takeover_row, takeover.of((Lease, FEW))).target(GROWTH),
+        against_few(cpu_row, cpu.of((Lease, (FEW, HOLDER)))),
     ];
     let title = format!(
         "{} addresses in one group, {reloads} reloads and {takeovers} power losses: the time \

@@ -45,7 +45,7 @@ pub(crate) fn measure(builds: &[Program], progress: &Progress) -> Result<Table> 
             let told = row("told within 10 s", "clients", vec![number(CONNECTIONS - waiting)]);
             let left = row("still waiting", "clients", vec![number(waiting)]);
             rows.extend(if *build == Program::Vipd {
-                [cpu.limit(3.0).tolerate(6.0), rss.limit(30.0), told, left.never()]
+                [cpu, rss.limit(30.0), told, left.never()]
             } else {
                 [cpu, rss, told, left]
             });

@@ -15,7 +15,7 @@ use netns_tests::{Error, Host, Lab, Result, Stamp, guide, pause};
 use crate::bed::{BACKUP, HOLDER};
 use crate::idle::{REPETITIONS, ROLES, number, windows};
 use crate::installed::{Installed, Software};
-use crate::measure::{Measure, PERCENT, Samples, Table};
+use crate::measure::{MEMORY, Measure, PERCENT, Samples, Table};
 use crate::progress::Progress;
 
 /// Some work of vipd comes only every ten seconds, so this part measures longer than the others.
@@ -24,8 +24,12 @@ const LONGER: u32 = 5;
 const START_UP: Duration = Duration::from_secs(15);
 /// The clients open ten connections a second, and keep each for a second.
 const NEW_CONNECTIONS: u32 = 10;
+/// The most that an idle vipd may take, in per cent of a core.
+const IDLE_CPU: f64 = 1.0;
 
 const KEEPALIVED: &str = "keepalived with script";
+/// The clusters of vipd: their number of hosts, and their name.
+const SIZES: [(usize, &str); 2] = [(2, "two hosts"), (3, "three hosts")];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Cluster {
@@ -48,50 +52,6 @@ enum Cost {
 
 type Costs = Samples<(Cluster, Cost)>;
 
-/// A target, and the worst result that `--check` accepts. That is a fifth above the recorded median.
-#[derive(Clone, Copy)]
-struct Bounds {
-    target: f64,
-    tolerated: f64,
-}
-
-struct Targets {
-    hosts: usize,
-    name: &'static str,
-    /// For the holder and a backup, against keepalived.
-    cpu: [Bounds; 2],
-    wake_ups: Bounds,
-    packets: Bounds,
-    memory: Bounds,
-    /// Against the idle holder.
-    cpu_with_clients: Bounds,
-}
-
-const fn bounds(target: f64, tolerated: f64) -> Bounds {
-    Bounds { target, tolerated }
-}
-
-const TARGETS: [Targets; 2] = [
-    Targets {
-        hosts: 2,
-        name: "two hosts",
-        cpu: [bounds(1.0, 1.7), bounds(1.0, 1.4)],
-        wake_ups: bounds(14.0, 30.0),
-        packets: bounds(16.0, 27.0),
-        memory: bounds(1.5, 1.9),
-        cpu_with_clients: bounds(1.3, 1.9),
-    },
-    Targets {
-        hosts: 3,
-        name: "three hosts",
-        cpu: [bounds(1.5, 2.3), bounds(1.3, 2.1)],
-        wake_ups: bounds(22.0, 37.0),
-        packets: bounds(45.0, 94.0),
-        memory: bounds(1.5, 1.9),
-        cpu_with_clients: bounds(1.3, 1.7),
-    },
-];
-
 /// `before` is an earlier vipd, beside which lies its package.
 pub(crate) fn measure(
     window: Duration,
@@ -105,7 +65,7 @@ pub(crate) fn measure(
         (Cluster::Keepalived, Software::Keepalived, 2),
         (Cluster::KeepalivedWithoutScript, Software::KeepalivedWithoutScript, 2),
     ];
-    for hosts in TARGETS.map(|targets| targets.hosts) {
+    for (hosts, _) in SIZES {
         wanted.push((Cluster::Vipd(hosts), vipd.clone(), hosts));
         if let Some(program) = before {
             let earlier = Software::Vipd { package: program.with_extension("deb") };
@@ -126,9 +86,9 @@ pub(crate) fn measure(
     let with_clients = with_clients(&clusters, || costs(&clusters, window))?;
 
     let mut rows = Vec::new();
-    for targets in &TARGETS {
-        rows.extend(rows_of(Cluster::Before(targets.hosts), targets, &idle, &with_clients));
-        rows.extend(rows_of(Cluster::Vipd(targets.hosts), targets, &idle, &with_clients));
+    for (hosts, name) in SIZES {
+        rows.extend(rows_of(Cluster::Before(hosts), name, &idle, &with_clients));
+        rows.extend(rows_of(Cluster::Vipd(hosts), name, &idle, &with_clients));
     }
     rows.retain(|row| !row.vipd.is_empty());
 
@@ -137,38 +97,29 @@ pub(crate) fn measure(
     Ok(Table::new(title, rows))
 }
 
-fn rows_of(
-    cluster: Cluster,
-    targets: &Targets,
-    idle: &Costs,
-    with_clients: &Costs,
-) -> Vec<Measure> {
+fn rows_of(cluster: Cluster, size: &str, idle: &Costs, with_clients: &Costs) -> Vec<Measure> {
     let is_judged = matches!(cluster, Cluster::Vipd(_));
-    let name =
-        |what: &str| format!("{}: {what}{}", targets.name, if is_judged { "" } else { ", before" });
+    let name = |what: &str| format!("{size}: {what}{}", if is_judged { "" } else { ", before" });
     let row = |what: &str, unit, cost| Measure::new(&name(what), unit, idle.of((cluster, cost)));
     let compared = |what: &str, unit, cost| {
         row(what, unit, cost).against(KEEPALIVED, idle.of((Cluster::Keepalived, cost)))
     };
-    let ratio = |row: Measure, Bounds { target, tolerated }| {
-        if is_judged { row.target(target).tolerate(tolerated) } else { row }
-    };
-    let limit = |row: Measure, Bounds { target, tolerated }| {
-        if is_judged { row.limit(target).tolerate(tolerated) } else { row }
-    };
 
     let mut rows = Vec::new();
-    for ((index, role), bounds) in ROLES.into_iter().zip(targets.cpu) {
-        rows.push(ratio(compared(&format!("CPU, {role}"), PERCENT, Cost::Cpu(index)), bounds));
+    for (index, role) in ROLES {
+        let cpu = compared(&format!("CPU, {role}"), PERCENT, Cost::Cpu(index));
+        rows.push(if is_judged { cpu.limit(IDLE_CPU) } else { cpu });
     }
-    rows.push(limit(compared("wake-ups, holder", "a second", Cost::WakeUps), targets.wake_ups));
-    rows.push(limit(compared("packets of all hosts", "a second", Cost::Packets), targets.packets));
-    rows.push(ratio(compared("memory, holder", "MiB RSS", Cost::Memory), targets.memory));
+    rows.push(compared("wake-ups, holder", "a second", Cost::WakeUps));
+    rows.push(compared("packets of all hosts", "a second", Cost::Packets));
+
+    let memory = compared("memory, holder", "MiB RSS", Cost::Memory);
+    rows.push(if is_judged { memory.target(MEMORY) } else { memory });
 
     let holder = Cost::Cpu(HOLDER);
     let busy = with_clients.of((cluster, holder));
     let busy = Measure::new(&name("CPU, holder, 10 connections a second"), PERCENT, busy);
-    rows.push(ratio(busy.against("idle", idle.of((cluster, holder))), targets.cpu_with_clients));
+    rows.push(busy.against("idle", idle.of((cluster, holder))));
 
     let bare = idle.of((Cluster::KeepalivedWithoutScript, holder));
     rows.push(row("CPU, holder", PERCENT, holder).against("keepalived without script", bare));

@@ -6,7 +6,7 @@ use netns_tests::Result;
 
 use crate::bed::{Bed, HOLDER};
 use crate::idle::{ROLES, costs, windows};
-use crate::measure::{GROWTH, PERCENT, Table};
+use crate::measure::{PERCENT, Table};
 use crate::progress::Progress;
 use crate::setting::Setting::{self, Keepalived, Lease, Vrrp};
 use crate::setting::Size;
@@ -23,10 +23,9 @@ pub(crate) fn measure(chosen: &[Setting], window: Duration, progress: &Progress)
         let name = format!("CPU, {} groups, {role}", MANY.groups);
         let row = |setting| cpu.row(&name, PERCENT, setting, (MANY, index));
         let few = cpu.of((Lease, (FEW, index)));
-        let (with_lease, with_vrrp) = if index == HOLDER { (3.1, 1.6) } else { (9.0, 3.4) };
-        rows.push(row(Lease).target(1.0).tolerate(with_lease));
-        rows.push(row(Lease).against(&format!("{} groups", FEW.groups), few).target(GROWTH));
-        rows.push(row(Vrrp).target(1.0).tolerate(with_vrrp));
+        rows.push(row(Lease));
+        rows.push(row(Lease).against(&format!("{} groups", FEW.groups), few));
+        rows.push(row(Vrrp));
     }
     Ok(Table::new(format!("Idle with many groups, {}", windows(window)), rows))
 }

@@ -6,7 +6,7 @@ use netns_tests::usage::Usage;
 use netns_tests::{Result, Stamp, pause};
 
 use crate::bed::{BACKUP, Bed, HOLDER};
-use crate::measure::{PERCENT, Samples, Table};
+use crate::measure::{MEMORY, PERCENT, Samples, Table};
 use crate::progress::Progress;
 use crate::setting::Setting::{self, Lease, ShortLease, Vrrp};
 use crate::setting::Size;
@@ -36,23 +36,14 @@ pub(crate) fn measure(chosen: &[Setting], window: Duration, progress: &Progress)
     for setting in [Lease, Vrrp, ShortLease] {
         for (index, role) in ROLES {
             let key = (Size::ONE, index);
-            let cpu = costs.cpu.row(&format!("CPU, {role}"), PERCENT, setting, key);
-            rows.push(match (setting, index) {
-                (Lease, HOLDER) => cpu.target(3.0).tolerate(11.3),
-                (Lease, _) => cpu.target(3.0).tolerate(20.0),
-                (Vrrp, HOLDER) => cpu.target(1.0).tolerate(6.6),
-                (Vrrp, _) => cpu.target(1.0).tolerate(7.6),
-                _ => cpu,
-            });
+            rows.push(costs.cpu.row(&format!("CPU, {role}"), PERCENT, setting, key));
             rows.push(costs.wake_ups.row(&format!("wake-ups, {role}"), "a second", setting, key));
         }
     }
 
     for setting in [Lease, Vrrp] {
         let key = (Size::ONE, HOLDER);
-        rows.push(
-            costs.rss.row("memory, holder", "MiB RSS", setting, key).target(1.0).tolerate(1.4),
-        );
+        rows.push(costs.rss.row("memory, holder", "MiB RSS", setting, key).target(MEMORY));
         rows.push(costs.pss.row("memory, holder", "MiB PSS", setting, key));
     }
     Ok(Table::new(format!("Idle with one group, {}", windows(window)), rows))

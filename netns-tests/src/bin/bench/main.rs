@@ -56,7 +56,7 @@ struct Arguments {
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
-    /// Exit with 1 if a target is missed by more than its tolerance; most have none
+    /// Exit with 1 if a target is missed
     #[arg(long)]
     check: bool,
     /// Measure only these programs or parts, separated by commas
@@ -170,7 +170,7 @@ fn main() -> ExitCode {
         eprintln!("\nbench: {error}");
     }
 
-    let fails_check = arguments.check && verdicts.contains(&Verdict::Failed);
+    let fails_check = arguments.check && verdicts.contains(&Verdict::Missed);
     if fails_check || !errors.is_empty() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 

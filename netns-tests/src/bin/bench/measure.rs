@@ -9,8 +9,9 @@ use crate::setting::Setting;
 
 /// The unit of processor time.
 pub(crate) const PERCENT: &str = "% of a core";
-/// Ten times the addresses or groups may cost this many times as much.
-pub(crate) const GROWTH: f64 = 12.0;
+/// vipd may need this many times the memory of keepalived. It needs much less, so only a gross
+/// regression misses this target.
+pub(crate) const MEMORY: f64 = 2.0;
 
 /// The results of one part of the benchmark.
 pub(crate) struct Table {
@@ -51,10 +52,8 @@ impl Table {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Met,
-    /// It misses a target that vipd is known to miss, but is within [`Measure::tolerated`].
-    Missed,
     /// It makes `--check` fail.
-    Failed,
+    Missed,
 }
 
 /// One measurement of vipd and of what it is compared with.
@@ -71,10 +70,6 @@ pub(crate) struct Measure {
     pub(crate) limit: Option<f64>,
     /// Whether every value of vipd must be zero.
     pub(crate) never: bool,
-    /// For a target that vipd does not reach yet: the worst ratio, or else median, that `--check`
-    /// accepts. It lies about a fifth above the recorded median, and 5 % below it for a throughput.
-    /// netns-tests/benchmark.md must explain the miss.
-    pub(crate) tolerated: Option<f64>,
     /// What vipd is compared with.
     pub(crate) peer: String,
     pub(crate) theirs: Vec<f64>,
@@ -92,7 +87,6 @@ impl Measure {
             floor: None,
             limit: None,
             never: false,
-            tolerated: None,
             peer,
             theirs,
             vipd,
@@ -119,10 +113,6 @@ impl Measure {
         Self { never: true, ..self }
     }
 
-    pub(crate) fn tolerate(self, worst: f64) -> Self {
-        Self { tolerated: Some(worst), ..self }
-    }
-
     /// The median of vipd divided by the median of its peer.
     pub(crate) fn ratio(&self) -> Option<f64> {
         let (theirs, ours) = (Summary::of(&self.theirs)?, Summary::of(&self.vipd)?);
@@ -133,12 +123,10 @@ impl Measure {
     pub(crate) fn verdict(&self) -> Option<Verdict> {
         if !self.is_judged() {
             None
-        } else if !self.missed() {
-            Some(Verdict::Met)
-        } else if self.is_tolerated() {
+        } else if self.missed() {
             Some(Verdict::Missed)
         } else {
-            Some(Verdict::Failed)
+            Some(Verdict::Met)
         }
     }
 
@@ -153,14 +141,6 @@ impl Measure {
         by_peer.into_iter().chain(self.limit).any(|most| ours.median > most)
             || self.floor.zip(self.ratio()).is_some_and(|(least, ratio)| ratio < least)
             || (self.never && ours.max > 0.0)
-    }
-
-    fn is_tolerated(&self) -> bool {
-        let median = Summary::of(&self.vipd).map(|ours| ours.median);
-        let result = if self.limit.is_some() { median } else { self.ratio() };
-        let Some((result, worst)) = result.zip(self.tolerated) else { return false };
-
-        if self.floor.is_some() { result >= worst } else { result <= worst }
     }
 
     pub(crate) fn goal(&self) -> String {
@@ -225,19 +205,16 @@ mod tests {
     }
 
     #[test]
-    fn a_tolerated_miss_stays_a_miss_and_fails_when_it_grows() {
-        use Verdict::{Failed, Met, Missed};
+    fn a_limit_judges_the_median_of_vipd_whatever_its_peer_takes() {
+        assert_eq!(measure(&[0.7, 0.7, 5.0], &[0.1]).limit(1.0).verdict(), Some(Verdict::Met));
+        assert_eq!(measure(&[1.1], &[2.0]).limit(1.0).verdict(), Some(Verdict::Missed));
+    }
 
-        for (ours, verdict) in [(2.0, Met), (3.0, Missed), (5.0, Failed)] {
-            let by_ratio = measure(&[ours], &[2.0]).target(1.0).tolerate(2.0);
-            let by_median = measure(&[ours], &[]).limit(2.0).tolerate(4.0);
-            assert_eq!([by_ratio.verdict(), by_median.verdict()], [Some(verdict); 2], "{ours}");
-        }
-        for (ours, verdict) in [(100.0, Met), (90.0, Missed), (80.0, Failed)] {
-            let by_floor = measure(&[ours], &[100.0]).floor(0.99).tolerate(0.85);
-            assert_eq!(by_floor.verdict(), Some(verdict), "{ours}");
-        }
-        assert_eq!(measure(&[3.0], &[2.0]).target(1.0).verdict(), Some(Failed));
+    #[test]
+    fn a_row_without_a_target_has_a_ratio_and_no_verdict() {
+        let row = measure(&[9.0], &[1.0]);
+        assert_eq!(row.ratio(), Some(9.0));
+        assert_eq!(row.verdict(), None);
     }
 
     #[test]

@@ -22,7 +22,6 @@ pub(crate) fn json(table: &Table) {
             "floor": measure.floor,
             "limit": if measure.never { Some(0.0) } else { measure.limit },
             "missed": measure.missed(),
-            "tolerated": measure.tolerated,
         });
         println!("{line}");
     }
@@ -100,27 +99,15 @@ fn cells(measure: &Measure) -> [String; 8] {
 
 fn verdict(measure: &Measure, paint: Paint) -> String {
     let goal = measure.goal();
-    let tolerance = measure.tolerated.map(|worst| format!(" ({worst} is tolerated)"));
-    let tolerance = tolerance.unwrap_or_default();
-
     match measure.verdict() {
         None => goal,
         Some(Verdict::Met) => paint.tone(Tone::Good, &format!("{goal}, met")),
-        Some(Verdict::Missed) => paint.tone(Tone::Note, &format!("{goal}, missed{tolerance}")),
-        Some(Verdict::Failed) => paint.tone(Tone::Bad, &format!("{goal}, FAILED{tolerance}")),
+        Some(Verdict::Missed) => paint.tone(Tone::Bad, &format!("{goal}, MISSED")),
     }
 }
 
 /// Prints how many targets had each verdict.
 pub(crate) fn totals(verdicts: &[Verdict]) {
     let count = |wanted| verdicts.iter().filter(|verdict| **verdict == wanted).count();
-    println!(
-        "\nTargets: {} met, {} missed within their tolerance, {} failed.",
-        count(Verdict::Met),
-        count(Verdict::Missed),
-        count(Verdict::Failed)
-    );
-    if count(Verdict::Missed) > 0 {
-        println!("netns-tests/benchmark.md explains the missed ones.");
-    }
+    println!("\nTargets: {} met, {} missed.", count(Verdict::Met), count(Verdict::Missed));
 }
