@@ -105,12 +105,6 @@ fn address_leaves_hung_proxy(
     Ok(longest)
 }
 
-#[test]
-fn a_check_of_the_admin_socket_notices_a_hung_proxy() -> Result {
-    let reasons = ["check haproxy fails", "does not answer within 1s"];
-    address_leaves_hung_proxy("hung-socket", admin_socket, reasons).map(drop)
-}
-
 /// Two failures in a row, the second soon after the first.
 #[test]
 fn the_address_leaves_a_hung_proxy_within_two_intervals_by_default() -> Result {

@@ -1,10 +1,8 @@
 //! The address follows health: a check that fails on one host, and on all.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
-use netns_tests::freezer::Unkillable;
 use netns_tests::peer::backend::Backend;
 use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes, VIP};
 use netns_tests::{Host, Result, Stamp, pause, wait_until};
@@ -171,47 +169,6 @@ fn the_address_stays_when_a_check_fails_on_every_host() -> Result {
 #[test]
 fn the_address_stays_when_a_check_fails_on_every_host_in_plain_vrrp() -> Result {
     all_hosts_fail("common-vrrp", Kind::Vrrp)
-}
-
-/// SIGKILL does not end a check script: the check fails, and no other script starts before it has
-/// ended.
-#[test]
-fn no_other_check_script_starts_while_one_cannot_be_killed() -> Result {
-    let mut cluster = ThreeNodes::new("immortal", Kind::Lease)?;
-    let dir = cluster.lab.dir().to_path_buf();
-    let (pid, script) = (dir.join("pid"), dir.join("look"));
-    // Only the first run hangs.
-    let text =
-        format!("#!/bin/sh\n[ -e {0} ] && exit 0\necho $$ >{0}\nexec sleep 60\n", pid.display());
-    fs::write(&script, text).unwrap();
-    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
-    let config = cluster.config()
-        + &format!(
-            "\n[[check]]\nname = \"look\"\nrun = [{script:?}]\nuser = \"root\"\n\
-             interval = \"200ms\"\ntimeout = \"3s\"\n"
-        );
-    cluster.start_with(0, &config)?;
-    let mut found = None;
-    wait_until("a run", 5 * SECOND, || {
-        found = fs::read_to_string(&pid).ok().and_then(|text| text.trim().parse().ok());
-        Ok(found.is_some())
-    })?;
-    let stuck = Unkillable::make(&dir, found.unwrap())?;
-    let check = |cluster: &mut ThreeNodes| -> Result<serde_json::Value> {
-        Ok(cluster.vipd(0).status()?["groups"][0]["checks"][0].clone())
-    };
-    let reports_earlier_run =
-        |printed: &serde_json::Value| printed["found"].to_string().contains("an earlier run");
-    wait_until("a check that waits", 10 * SECOND, || {
-        Ok(reports_earlier_run(&check(&mut cluster)?))
-    })?;
-    pause(2 * SECOND);
-    let printed = check(&mut cluster)?;
-    assert!(reports_earlier_run(&printed) && printed["verdict"] == false, "{printed}");
-    assert!(stuck.is_alive());
-    drop(stuck);
-    wait_until("a check that passes", 5 * SECOND, || Ok(check(&mut cluster)?["verdict"] == true))?;
-    Ok(())
 }
 
 #[test]

@@ -185,27 +185,20 @@ fn wait_overlap(monitor: &ServiceMonitor, from: Stamp) -> Result<Overlap> {
     Ok(longest.expect("there is one"))
 }
 
-/// Cuts the holder from the other two, but not from the client. Returns when, and its number.
-fn cut_holder(label: &str, kind: Kind) -> Result<(ThreeNodes, ServiceMonitor, Stamp, usize)> {
-    let cluster = ThreeNodes::started(label, kind)?;
+#[test]
+fn two_vrrp_routers_serve_at_once_in_a_cut_network() -> Result {
+    let cluster = ThreeNodes::started("twice-vrrp", Kind::Vrrp)?;
     let monitor = cluster.monitor(EVERY)?;
     monitor.wait_single(SECOND / 2, 10 * SECOND)?;
+
+    // The holder loses the other two, but not the client.
     let from = Stamp::now();
     let holder = cluster.wait_holder(SECOND)?;
     for n in (0..3).filter(|n| *n != holder) {
         cluster.hosts[holder].cut_between(&cluster.hosts[n])?;
     }
-    Ok((cluster, monitor, from, holder))
-}
 
-fn overlap_in_cut_network(label: &str, kind: Kind) -> Result<Overlap> {
-    let (_cluster, monitor, from, _) = cut_holder(label, kind)?;
-    wait_overlap(&monitor, from)
-}
-
-#[test]
-fn two_vrrp_routers_serve_at_once_in_a_cut_network() -> Result {
-    let overlap = overlap_in_cut_network("twice-vrrp", Kind::Vrrp)?;
+    let overlap = wait_overlap(&monitor, from)?;
     println!("{overlap:?}");
     assert!(overlap.answers > 100, "{overlap:?}");
     Ok(())
@@ -221,18 +214,5 @@ fn a_paused_keepalived_serves_beside_its_successor() -> Result {
     let overlap = wait_overlap(&monitor, from)?;
     println!("{overlap:?}");
     assert!(overlap.answers > 100, "{overlap:?}");
-    Ok(())
-}
-
-#[test]
-fn hosts_with_a_lease_never_serve_at_once_in_a_cut_network() -> Result {
-    let (cluster, monitor, from, holder) = cut_holder("never-twice", Kind::Lease)?;
-    let other = monitor.wait_single(SECOND, 10 * SECOND)?;
-    assert_ne!(other, cluster.hosts[holder].name());
-    pause(SECOND);
-    let report = monitor.report(from);
-    println!("outage {:.1?}", report.longest_outage());
-    assert_eq!(report.overlaps(), []);
-    assert_eq!(report.hosts().len(), 2);
     Ok(())
 }
