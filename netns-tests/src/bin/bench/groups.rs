@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use netns_tests::Result;
 
-use crate::bed::{Bed, HOLDER};
+use crate::bed::Bed;
 use crate::idle::{ROLES, costs, windows};
 use crate::measure::{PERCENT, Table};
 use crate::progress::Progress;
