@@ -13,7 +13,7 @@ BENCH ?=
 ACCEPTANCE ?=
 # Seconds for each parser in `make fuzz`.
 FUZZ_TIME ?= 60
-# Words in the names of the tests for `make test-netns`; all tests if empty.
+# Words in the names of the tests for `make test-netns`; those of .ci/run if empty.
 TESTS ?=
 # Options of `make demo`: --fast, --safety vrrp.
 DEMO ?=
@@ -38,7 +38,7 @@ DEMO_PACKAGES = iproute2 nftables haproxy
 TEST_PACKAGES = $(DEMO_PACKAGES) keepalived
 IMAGE_PACKAGES = umoci busybox-static curl jq ca-certificates
 STACK_PACKAGES = $(TEST_PACKAGES) systemd-container debootstrap dbus procps postgresql-15
-FULL_PACKAGES = $(STACK_PACKAGES) frr tshark iputils-ping polkitd clang llvm fence-agents openipmi ipmitool \
+FULL_PACKAGES = $(STACK_PACKAGES) git frr tshark iputils-ping polkitd clang llvm fence-agents openipmi ipmitool \
     python3-venv openssl qemu-system-x86 busybox-static cpio kmod e2fsprogs pgbouncer patroni python3-pysyncobj \
     ipvsadm prometheus chromium fonts-dejavu-core $(IMAGE_PACKAGES) crun bird2
 SLOW_PACKAGES = $(FULL_PACKAGES) lintian rpm g++ resource-agents awscli gobgpd
@@ -56,7 +56,7 @@ guide = $(CURDIR)/target/doc/vipd_core/index.html
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help deps root cargo build release venv portable demo lab stack acceptance test test-unit test-more test-search test-system test-netns test-slow stories trial storm-lab sim sim-serving model storm pictures bench bench-limits bench-bgp fuzz rustdoc doc lint deny notices install deb rpm rpmbuild tar arm64 image clean
+.PHONY: help deps root cargo build release venv portable demo lab stack acceptance test test-unit test-more test-search test-system test-netns test-slow test-all stories trial storm-lab sim sim-serving model storm pictures bench bench-limits bench-bgp fuzz rustdoc doc lint deny notices install deb rpm rpmbuild tar arm64 image clean
 
 help: ## print this list
 	@sed -n 's/^\([a-z0-9-]*\):.*## /  make \1	/p' $(firstword $(MAKEFILE_LIST)) | expand -t 20
@@ -73,7 +73,7 @@ cargo:
 	    echo 'under sudo, run: sudo -E env "PATH=$$PATH" make $(MAKECMDGOALS)' >&2; exit 1; }
 
 build: cargo ## build vipd, vipctl, the demo and the benchmark, without optimisation
-	@$(CARGO) build --locked --workspace --bins
+	@$(CARGO) build --locked --workspace --bins --examples
 
 release: cargo
 	@$(CARGO) build --locked --release --package vipd --bins
@@ -86,14 +86,13 @@ portable: cargo venv
 	@CARGO="$(CARGO)" scripts/portable.sh release
 	@scripts/glibc.sh $(BUILD)/vipd $(BUILD)/vipctl
 
-# The demo and the lab do without the optimised core, which only the simulator needs.
-PLAY = $(CARGO) build --locked --workspace --bin vipd --bin vipctl \
-    --config profile.dev.package.vipd-core.opt-level=0 --config profile.dev.package.vipd-formats.opt-level=0
+# With an example, the libraries get the features that they have in tests, so `make test` reuses this build.
+PLAY = $(CARGO) build --locked --config scripts/unoptimised.toml --workspace --bin vipd --bin vipctl --example demo
 
 demo: root cargo ## show what a client notices when a load balancer fails or pauses (root)
 	@scripts/deps.sh $(DEMO_PACKAGES)
-	@$(PLAY) --bin demo
-	@target/debug/demo $(DEMO)
+	@$(PLAY)
+	@target/debug/examples/demo $(DEMO)
 
 lab: root cargo ## start three load balancers to play with: status on the screen, faults by command (root)
 	@scripts/deps.sh $(DEMO_PACKAGES)
@@ -113,8 +112,8 @@ test: cargo ## run the tests that need only Rust, and as root the main tests of 
 test-unit: cargo ## run only the tests that need only Rust
 	@$(TEST) unit
 
-test-more: root cargo deps ## run what .ci/run adds to `make test`: the model, test-system and test-netns (root)
-	@$(TEST) model privileged system lab_rest
+test-more: root cargo deps ## run what .ci/run adds to `make test`: the whole simulator, the model, test-system and test-netns (root)
+	@$(TEST) simulator model privileged system lab_rest
 
 test-search: cargo ## run the simulator with all its usual seeds, and the model of the lease
 	@$(TEST) search model
@@ -122,24 +121,22 @@ test-search: cargo ## run the simulator with all its usual seeds, and the model 
 test-system: root cargo deps ## test single parts against the kernel and real programs (root)
 	@$(TEST) privileged system
 
-test-netns: root cargo deps ## test whole clusters in network namespaces; TESTS=... selects some (root)
+test-netns: root cargo deps ## test whole clusters in network namespaces; TESTS=... selects among all (root)
 	@TESTS="$(TESTS)" $(TEST) lab
 
-test-slow: root cargo ## run the lab tests that take long, all seeds of the simulator, a short storm, and the fuzzers (root)
+test-slow: root cargo ## run the lab tests that .ci/run leaves out, all seeds of the simulator, a short storm, and the fuzzers (root)
 	@scripts/deps.sh $(SLOW_PACKAGES)
-	@CARGO="$(CARGO)" scripts/old-package.sh 8abf4a6 >/dev/null
-	@CARGO="$(CARGO)" scripts/old-package.sh c0ab011 >/dev/null
-	@CARGO="$(CARGO)" scripts/old-package.sh 33145fb >/dev/null
-	@CARGO="$(CARGO)" scripts/old-package.sh d4c73ce >/dev/null
-	@CARGO="$(CARGO)" scripts/portable.sh dev
-	@CARGO="$(CARGO)" scripts/arm64.sh target >/dev/null
 	@$(TEST) lab_slow search storm fuzz
+
+test-all: root cargo ## run every test, which takes hours; continues an interrupted run on the same commit (root)
+	@scripts/deps.sh $(SLOW_PACKAGES)
+	@CARGO="$(CARGO)" exec scripts/test-all.sh
 
 sim: cargo ## run the simulator with many more seeds than `make test-search` does
 	@VIPD_SEEDS=5000 $(CARGO) test --locked --profile search --package vipd-sim --test sim
 
 sim-serving: cargo ## search MINUTES=20 for unserved clients and false alerts; SEED=... is the first story
-	@SIM_MINUTES=$(MINUTES) SIM_FIRST=$(SEED) $(CARGO) test --locked --workspace --test sim -- \
+	@SIM_MINUTES=$(MINUTES) SIM_FIRST=$(SEED) $(CARGO) test --locked --workspace --test alloc --test sim -- \
 	    --nocapture a_working_host_serves every_alert_is_true
 
 model: cargo ## search the model of the lease further than `make test-search` does, and print a table
@@ -176,11 +173,11 @@ bench-bgp: root cargo ## compare outages behind a router with vipd's BGP and wit
 
 stories: root cargo deps ## compare imported files with keepalived in random stories, for MINUTES=20 (root)
 	@VIPD_STORY_MINUTES=$(MINUTES) VIPD_FIRST_STORY=$(or $(SEED),0) \
-	    $(CARGO) test --locked --workspace --test parts --test netns stories:: -- --include-ignored --nocapture
+	    $(CARGO) test --locked --workspace --test parts --test netns stories:: -- --nocapture
 
 trial: root cargo deps ## let the clients of real proxies judge random stories, for MINUTES=20 (root)
 	@VIPD_TRIAL_MINUTES=$(MINUTES) VIPD_TRIAL_SEEDS="$(SEED)" \
-	    $(CARGO) test --locked --workspace --test parts --test netns trial::drawn -- --ignored --nocapture
+	    $(CARGO) test --locked --workspace --test parts --test netns trial::drawn -- --nocapture
 
 storm-lab: root cargo deps ## random faults for real daemons, for SECONDS=600; SEED=... repeats them (root)
 	@VIPD_TIMED=1 VIPD_STORM_SECONDS=$(SECONDS) VIPD_STORM_SEED=$(SEED) VIPD_STORM_HOSTS=$(HOSTS) VIPD_STORM_SHORT=$(SHORT) \
@@ -203,7 +200,8 @@ lint: cargo ## check formatting, clippy, rustdoc and shellcheck; warnings are er
 	@$(CARGO) fmt --manifest-path fuzz/Cargo.toml --check
 	@$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
 	@$(CARGO) clippy --locked --workspace --test system --test model -- -D warnings
-	@$(CARGO) clippy --locked --manifest-path fuzz/Cargo.toml --target-dir target --no-default-features -- -D warnings
+	@$(CARGO) clippy --locked --manifest-path fuzz/Cargo.toml --target-dir "$${CARGO_TARGET_DIR:-target}" \
+	    --no-default-features -- -D warnings
 	@$(MAKE) --no-print-directory rustdoc
 
 deny: cargo ## check the licences and sources of all dependencies

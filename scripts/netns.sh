@@ -7,13 +7,18 @@
 # and the logs of those that failed.
 #
 #     scripts/netns.sh SUITE [WORD...]
+#     scripts/netns.sh --list
 #
-#     usual    the tests without #[ignore]
-#     quick    those of them in netns-tests/suites/quick.txt
-#     rest     the others of them
-#     slow     the tests with #[ignore]
+#     quick    the tests in netns-tests/suites/quick.txt
+#     rest     those that netns-tests/suites/gate.txt adds
+#     usual    both, which are the tests of .ci/run
+#     slow     all others
+#     all      every test
 #     timed    those in netns-tests/suites/timed.txt, one by one, with their limits on speed
 #     WORD     only the tests whose "folder::file::name" contains one of the words
+#     --list   print the name of every test, and run none
+#
+# The tests that are named in the file VIPD_PASSED are left out.
 set -u
 cd "$(dirname "$0")/.." || exit 1
 CARGO=${CARGO:-cargo}
@@ -53,7 +58,7 @@ if [ "${1:-}" = --one ]; then
     if (cd netns-tests && VIPD_LAB_LOGS=1 exec setpriv --pdeathsig TERM setsid --wait \
         unshare --mount --propagation private \
         sh -c 'mkdir -p /run/netns && mount -t tmpfs netns /run/netns && exec "$@"' sh \
-        timeout -k 10 "$4" "$3" --include-ignored --exact "$5" --nocapture) >"$2/$5.log" 2>&1; then
+        timeout -k 10 "$4" "$3" --exact "$5" --nocapture) >"$2/$5.log" 2>&1; then
         result=ok
         rm "$2/$5.log"
     else
@@ -65,11 +70,11 @@ if [ "${1:-}" = --one ]; then
     exit 0
 fi
 
-suite=${1:?usage: scripts/netns.sh usual|quick|rest|slow|timed [WORD...]}
+suite=${1:?usage: scripts/netns.sh quick|rest|usual|slow|all|timed [WORD...]}
 shift
 
 mkdir -p target/test-logs || exit 1
-logs=$(mktemp -d "target/test-logs/$(date +%Y%m%d-%H%M%S)-$suite.XXX") || exit 1
+logs=$(mktemp -d "target/test-logs/$(date +%Y%m%d-%H%M%S)-${suite#--}.XXX") || exit 1
 chmod 755 "$logs"
 dir=$PWD/$logs/work
 mkdir -p "$dir/running"
@@ -83,36 +88,39 @@ trap keep_results EXIT
 trap 'exit 130' INT TERM HUP
 
 # With a test of the package vipd, cargo builds its programs, too. Emulated machines run `system`.
-companion=system
-[ "$suite" != quick ] || companion=parts
-"$CARGO" test --locked --workspace --test $companion --test netns --no-run \
+build="--test system"
+[ "$suite" != quick ] || build="--test parts --config scripts/unoptimised.toml"
+# shellcheck disable=SC2086 # a list of options
+"$CARGO" test --locked --workspace $build --test netns --no-run \
     --message-format json-render-diagnostics >"$dir/build" || exit 1
 program=$(sed -n 's/.*"executable":"\([^"]*\/netns-[0-9a-f]*\)".*/\1/p' "$dir/build")
 
-names() {
-    "$program" --list --format terse "$@" | sed -n 's/: test$//p' | grep -vF "$HELPER"
-}
-names >"$dir/all"
-names --ignored >"$dir/slow"
-grep -vxFf "$dir/slow" "$dir/all" >"$dir/usual"
+"$program" --list --format terse | sed -n 's/: test$//p' | grep -vF "$HELPER" >"$dir/all" || exit 1
+if [ "$suite" = --list ]; then
+    cat "$dir/all"
+    exit
+fi
 
 # A test that was renamed must not drop out of its list unnoticed.
-for list in quick timed alone first; do
+for list in quick gate timed alone first; do
     grep '^[a-z]' "netns-tests/suites/$list.txt" | while read -r beginning; do
         grep "^$beginning" "$dir/all" && continue
         echo "netns-tests/suites/$list.txt: no test name begins with $beginning" >&2
         exit 1
     done >"$dir/$list" || exit 1
 done
+sort -u "$dir/quick" "$dir/gate" >"$dir/usual"
 grep -vxFf "$dir/quick" "$dir/usual" >"$dir/rest"
+grep -vxFf "$dir/usual" "$dir/all" >"$dir/slow"
 
-printf '%s\n' "${@:-::}" | grep -Ff - "$dir/$suite" >"$dir/tests" || {
+printf '%s\n' "${@:-::}" | grep -Ff - "$dir/$suite" >"$dir/chosen" || {
     echo "no test in the suite \"$suite\" has a name with: $*" >&2
     exit 1
 }
+grep -vxFf "${VIPD_PASSED:-/dev/null}" "$dir/chosen" >"$dir/tests"
 
 case $suite in
-slow) JOBS=${JOBS:-6} seconds=1800 ;;
+slow | all) JOBS=${JOBS:-6} seconds=1800 ;;
 timed) JOBS=1 seconds=400 && export VIPD_TIMED=1 ;;
 *) JOBS=${JOBS:-12} seconds=400 ;;
 esac

@@ -9,15 +9,31 @@ export CARGO=${CARGO:-cargo}
 
 # Tests outside the lab that only measure speed. They have #[ignore].
 TIMED=(five_hundred_checks_cost_little a_reload_of_many_addresses_is_quick)
-UNIT=(--lib --bin bench --test parts --test alloc --test sim)
+# The simulator's tests in `make test`. Without optimisation, the others would take too long.
+SCENES=(cluster:: drain::automatic:: lease::storm::a_holder lease::storm::an_unreachable_holder)
+# If no test of the package vipd is built, cargo gives the macros other settings, and builds the core
+# again. So the smallest one goes with the simulator and the model.
+SAME_BUILD=(--test alloc)
+RELEASES=(8abf4a6 c0ab011 33145fb d4c73ce a3777a1)
 
 # Always the whole workspace: a single package has other features, and would be built again.
 cargo_test() {
     "$CARGO" test --locked --workspace --no-fail-fast "$@"
 }
 
+# For tests that run for less time than it would take to optimise the core.
+unoptimised_test() {
+    cargo_test --config scripts/unoptimised.toml "$@"
+}
+
 part_unit() {
-    cargo_test "${UNIT[@]}" -- --quiet
+    local targets=(--lib --bin bench --test parts --test alloc) status=0
+    # One build keeps more processors busy than two.
+    unoptimised_test "${targets[@]}" --test sim --no-run || return
+
+    unoptimised_test "${targets[@]}" -- --quiet || status=1
+    unoptimised_test "${SAME_BUILD[@]}" --test sim -- --quiet "${SCENES[@]}" || status=1
+    return $status
 }
 
 # The quick suite of the lab. Without privileges it does not run, which only .ci/run takes for a failure.
@@ -32,17 +48,23 @@ part_quick() {
     [ -z "${VIPD_REQUIRE_LAB:-}" ]
 }
 
+part_simulator() {
+    # While the core is optimised, another processor can build what the next parts need.
+    cargo_test --test sim --test model --test system --test netns --no-run || return
+    cargo_test "${SAME_BUILD[@]}" --test sim -- --quiet
+}
+
 part_search() {
-    VIPD_SEEDS=full cargo_test --test sim -- --quiet --include-ignored --skip lease::storm::storm
+    VIPD_SEEDS=full cargo_test "${SAME_BUILD[@]}" --test sim -- --quiet --include-ignored --skip lease::storm::storm
 }
 
 part_model() {
-    cargo_test --test model -- --quiet
+    cargo_test "${SAME_BUILD[@]}" --test model -- --quiet
 }
 
-# Outside of tests/system, a test that needs root or an installed program has #[ignore].
+# Outside of tests/system, a test that needs root or an installed program, or that takes a minute, has #[ignore].
 part_privileged() {
-    cargo_test --lib --test parts -- --ignored "${TIMED[@]/#/--skip=}"
+    unoptimised_test --lib --test parts -- --ignored "${TIMED[@]/#/--skip=}"
 }
 
 part_system() {
@@ -50,8 +72,13 @@ part_system() {
 }
 
 part_lab() {
+    if [ -z "${TESTS:-}" ]; then
+        scripts/netns.sh usual
+        return
+    fi
+
     # shellcheck disable=SC2086 # a list of words
-    scripts/netns.sh usual ${TESTS:-}
+    scripts/netns.sh all $TESTS
 }
 
 part_lab_rest() {
@@ -59,11 +86,20 @@ part_lab_rest() {
 }
 
 part_lab_slow() {
+    # The tests would build these beside each other, and run out of time. If a build fails here, the
+    # tests that need it repeat it, and report that.
+    local release
+    for release in "${RELEASES[@]}"; do
+        scripts/old-package.sh "$release" >/dev/null
+    done
+    scripts/portable.sh dev
+    scripts/arm64.sh target >/dev/null
+
     scripts/netns.sh slow
 }
 
 part_storm() {
-    VIPD_STORM=5000 cargo_test --test sim -- --ignored --exact lease::storm::storm
+    VIPD_STORM=5000 cargo_test "${SAME_BUILD[@]}" --test sim -- --ignored --exact lease::storm::storm
 }
 
 part_fuzz() {

@@ -443,6 +443,7 @@ fn difference(reloaded: &str, fresh: &str) -> Option<String> {
 }
 
 #[test]
+#[ignore = "plays a story for every key: make test-system"]
 fn a_reload_gives_the_same_node_as_a_start_and_reports_the_key() {
     let mut wrong = Vec::new();
     let mut fresh = BTreeMap::new();

@@ -109,13 +109,11 @@ fn three_hosts_with_one_address() -> Result {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn three_hosts_with_eight_groups() -> Result {
     stays_below_the_limit(Kind::Lease, 3, 8, false)
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn seven_hosts_with_eight_addresses() -> Result {
     stays_below_the_limit(Kind::Lease, 7, 8, true)
 }

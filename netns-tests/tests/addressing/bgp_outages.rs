@@ -79,28 +79,24 @@ fn compare(mut site: Routed, router: Router) -> Result {
 }
 
 #[test]
-#[ignore = "compares times"]
 fn check_predicts_the_outage_with_frr() -> Result {
     compare(Routed::new("frr1")?, Router::Frr)?;
     compare(Routed::in_two_racks("frr2")?, Router::Frr)
 }
 
 #[test]
-#[ignore = "compares times"]
 fn check_predicts_the_outage_with_bird() -> Result {
     compare(Routed::new("bird1")?, Router::Bird)?;
     compare(Routed::in_two_racks("bird2")?, Router::Bird)
 }
 
 #[test]
-#[ignore = "compares times"]
 fn check_predicts_the_outage_with_gobgp() -> Result {
     compare(Routed::new("gobgp1")?, Router::GoBgp)?;
     compare(Routed::in_two_racks("gobgp2")?, Router::GoBgp)
 }
 
 #[test]
-#[ignore = "compares times"]
 fn a_restart_hands_over_if_the_router_has_no_graceful_restart() -> Result {
     for router in [Router::GoBgp, Router::Frr] {
         let mut site = Routed::new("abrupt")?;
@@ -115,7 +111,6 @@ fn a_restart_hands_over_if_the_router_has_no_graceful_restart() -> Result {
 }
 
 #[test]
-#[ignore = "compares times"]
 fn frr_with_bfd_on_the_hosts_does_not_wait_for_the_hold_time_in_two_racks() -> Result {
     let mut site = Routed::in_two_racks("bfd")?;
     (site.has_bfd, site.group_keys) = (true, "expire = true");
@@ -133,7 +128,6 @@ fn frr_with_bfd_on_the_hosts_does_not_wait_for_the_hold_time_in_two_racks() -> R
 }
 
 #[test]
-#[ignore = "slow"]
 fn the_settings_that_doctor_advises_move_the_address_from_a_host_whose_frr_has_ended() -> Result {
     let mut site = Routed::in_two_racks("bgpd")?;
     (site.has_bfd, site.group_keys) = (true, "expire = true");
@@ -158,7 +152,6 @@ fn the_settings_that_doctor_advises_move_the_address_from_a_host_whose_frr_has_e
 }
 
 #[test]
-#[ignore = "slow"]
 fn the_ping_check_that_doctor_advises_moves_the_address_from_a_rack_without_an_uplink() -> Result {
     let mut site = Routed::in_two_racks("uplink")?;
     site.node_keys = |n| format!("paths = ['192.168.34.{}']", 132 + n);

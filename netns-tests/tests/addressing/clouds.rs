@@ -178,7 +178,6 @@ fn an_agent_is_killed_at_its_limit_and_with_the_lease_and_its_token_is_in_no_log
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn a_bad_cloud_follows_each_of_20_moves() -> Result {
     let (mut site, cloud) = hetzner("badcloud")?;
     let (monitor, mut waits) = (site.monitor()?, Vec::new());
@@ -292,7 +291,6 @@ fn aws(site: &Routed, policy: &str) -> Result<(Proc, Cloud, Value)> {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn moto_accepts_the_requests_of_the_agent_for_aws_and_refuses_wrong_credentials() -> Result {
     let site = Routed::new("moto")?;
     let (_moto, cloud, account) = aws(&site, POLICY)?;
@@ -352,7 +350,6 @@ fn moto_accepts_the_requests_of_the_agent_for_aws_and_refuses_wrong_credentials(
 }
 
 #[test]
-#[ignore = "needs the tools of AWS"]
 fn debians_awsvip_runs_unchanged() -> Result {
     let mut site = Routed::new("awsvip")?;
     let _aws = aws(&site, &POLICY.replace("DescribeAddresses", "DescribeInstances"))?;

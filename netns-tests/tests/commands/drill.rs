@@ -44,7 +44,6 @@ fn a_drill_measures_the_outage_that_a_client_notices() -> Result {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_drill_and_a_move_work_with_the_longest_lease() -> Result {
     let mut cluster = ThreeNodes::new("long-drill", Kind::Lease)?.with_lease(Some(10 * SECOND));
     (0..3).try_for_each(|n| cluster.start(n))?;

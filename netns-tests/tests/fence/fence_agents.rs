@@ -248,7 +248,6 @@ fn a_hanging_agent_leaves_no_process_and_does_not_show_the_password() -> Result 
 
 /// The emulator takes up to 11 s to switch.
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn redfish_switches_a_system_off() -> Result {
     let rig = Rig::new("redfish")?;
     let systems = [("hap1", true), ("last", false)];

@@ -84,7 +84,6 @@ fn a_lost_holder_with_a_dead_controller_is_replaced_after_fence_confirm() -> Res
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn the_command_that_helps_is_shown_in_each_second_of_two_minutes() -> Result {
     wait_for_an_operator(120)
 }
@@ -168,7 +167,6 @@ int ioctl(int fd, unsigned long request, ...) {
 "#;
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_host_that_loses_power_and_controller_is_replaced_when_its_watchdog_must_have_reset_it()
 -> Result {
     // With `reboot`, vipd would reboot this machine.
@@ -200,7 +198,6 @@ fn a_host_that_loses_power_and_controller_is_replaced_when_its_watchdog_must_hav
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn redfish_cuts_the_power_of_a_lost_holder() -> Result {
     let mut rig = FencedCluster::new("redfished", 3, Safety::LeaseFence, FAST_DEVICE, "")?;
     let service = Redfish::for_hosts(&rig.rack, "192.168.34.11", &rig.cluster.hosts)?;
@@ -232,7 +229,6 @@ fn redfish_cuts_the_power_of_a_lost_holder() -> Result {
 
 /// An operator fences by command: each fault of the controller is reported, and the command ends.
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn the_faults_of_a_controller_are_reported_to_the_operator() -> Result {
     let (mut rig, holder, monitor) =
         FencedCluster::started("faults", 3, Safety::Lease, FAST_DEVICE, "")?;
@@ -348,7 +344,6 @@ fn crash_with_kdump_first(label: &str, saves_memory: bool) -> Result<Vec<bool>> 
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn a_crashed_holder_keeps_its_power_only_while_kdump_saves_its_memory() -> Result {
     assert_eq!(crash_with_kdump_first("kdump", true)?, [false; 0]);
     assert_eq!(crash_with_kdump_first("nodump", false)?.first(), Some(&false));
@@ -356,7 +351,6 @@ fn a_crashed_holder_keeps_its_power_only_while_kdump_saves_its_memory() -> Resul
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn a_holder_that_one_other_node_hears_keeps_its_power() -> Result {
     let (rig, holder, monitor) =
         FencedCluster::started("heard", 3, Safety::LeaseFence, FAST_DEVICE, "")?;
@@ -372,7 +366,6 @@ fn a_holder_that_one_other_node_hears_keeps_its_power() -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn a_lost_node_cannot_be_confirmed_as_off_while_its_controller_says_on() -> Result {
     let (mut rig, holder, _monitor) =
         FencedCluster::started("ison", 2, Safety::LeaseFence, FAST_DEVICE, "")?;
@@ -436,7 +429,6 @@ fn an_operator_overrules_a_controller_that_is_stuck_at_on() -> Result {
 }
 
 #[test]
-#[ignore = "takes a minute: make test-slow"]
 fn an_operator_need_not_overrule_a_dead_controller() -> Result {
     the_advice_ends_the_outage("deadbmc", 3, Fault::Hangs, "")
 }
@@ -498,7 +490,6 @@ fn a_holder_that_returns_while_its_power_is_being_cut_does_not_serve_again() -> 
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn a_controller_that_falsely_says_off_does_not_let_two_hosts_serve() -> Result {
     let mut rig = FencedCluster::new("lies", 3, Safety::LeaseFence, FAST_DEVICE, "")?;
     // The lease outlasts the run of the agent.

@@ -176,7 +176,6 @@ fn a_fenced_host_is_switched_on_after_a_restart_of_the_node_that_had_fenced_it()
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_host_is_switched_on_although_the_first_run_of_the_agent_fails() -> Result {
     let (mut rig, holder, _monitor) =
         FencedCluster::started("onagain", 3, Safety::LeaseFence, FAST_DEVICE, "")?;
@@ -223,7 +222,6 @@ fn a_host_stays_off_that_was_confirmed_off_on_the_node_that_does_not_fence() -> 
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_host_that_is_switched_off_by_hand_stays_off_although_its_fencing_had_failed_before() -> Result
 {
     let (mut rig, lost, monitor) =
@@ -285,7 +283,6 @@ fn one_of_two_nodes_fences_the_lost_holder_although_vipd_was_restarted_meanwhile
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_device_that_says_off_for_a_running_host_proves_nothing_until_it_has_said_on() -> Result {
     let waits = format!("{SHORT_WAITS}check = \"2s\"\n");
     let (mut rig, holder, monitor) =

@@ -163,7 +163,6 @@ fn short_link_failures_and_restarts_cut_no_power() -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn twenty_link_failures_reboots_and_restarts_cut_no_power() -> Result {
     let cuts: Vec<_> = (1..=20).map(|n| 150 * MS * n).collect();
     everyday_events("days", &cuts, 40)
@@ -264,7 +263,6 @@ fn one_of_two_active_nodes_survives_a_cut() -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn one_of_two_active_nodes_survives_each_of_twenty_cuts() -> Result {
     for turn in 0..20 {
         both_active(turn, DEFAULT_WAITS, if turn % 2 == 0 { 8 * SECOND } else { Duration::ZERO })?;
@@ -273,7 +271,6 @@ fn one_of_two_active_nodes_survives_each_of_twenty_cuts() -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn one_of_two_nodes_survives_each_of_twenty_cuts() -> Result {
     let mut survived = 0;
     for turn in 0..20 {

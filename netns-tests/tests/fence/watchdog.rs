@@ -108,7 +108,6 @@ fn freeze_proxy(machine: &mut Machine) -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn a_host_whose_daemon_hangs_is_reset() -> Result {
     let mut machine = Machine::boot("still", "")?;
     let text = file("", "reboot = false\n");
@@ -126,7 +125,6 @@ fn a_host_whose_daemon_hangs_is_reset() -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn a_host_is_not_reset_when_vipd_is_stopped_or_restarted() -> Result {
     let mut machine = Machine::boot("fed", "")?;
     start(&mut machine, &file("", "reboot = false\n"))?;
@@ -153,7 +151,6 @@ fn a_host_is_not_reset_when_vipd_is_stopped_or_restarted() -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn a_host_that_cannot_stop_its_proxy_is_reset() -> Result {
     let mut machine = Machine::boot("stuck", "")?;
     start(&mut machine, &file(PROXY, "reboot = false\n"))?;
@@ -178,7 +175,6 @@ fn a_host_that_cannot_stop_its_proxy_is_reset() -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn a_watchdog_that_cannot_be_disarmed_is_reported() -> Result {
     let mut machine = Machine::boot("nowayout", "nowayout=1")?;
     start(&mut machine, &file("", ""))?;

@@ -15,7 +15,6 @@ run = ["/bin/sh", "-c", "cat /proc/self/status >>/run/hooks/status"]
 "#;
 
 #[test]
-#[ignore = "takes minutes"]
 fn three_hosts_from_the_package_replace_a_frozen_holder() -> Result {
     let deb = format!("{OUT}/vipd_{VERSION}_arm64.deb");
     let archive = format!("{OUT}/vipd-{VERSION}-aarch64.tar.gz");

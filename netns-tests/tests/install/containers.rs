@@ -113,7 +113,6 @@ fn three_containers_serve_with_few_rights_through_an_upgrade_and_a_kill() -> Res
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn one_container_grows_to_three_as_kubeadm_needs() -> Result {
     let cluster = ThreeNodes::new("grow", Kind::Lease)?;
     let image = unpack_image(cluster.lab.dir())?;
@@ -159,7 +158,6 @@ impl Single {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_hung_daemon_ends_its_container_and_its_address_goes_away() -> Result {
     let mut single = Single::start("hung")?;
     let container = &mut single.container;
@@ -176,7 +174,6 @@ fn a_hung_daemon_ends_its_container_and_its_address_goes_away() -> Result {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn checks_scripts_and_agents_that_cannot_work_are_named_before_they_move_anything() -> Result {
     let cluster = ThreeNodes::new("blind", Kind::Lease)?.with_lease(Some(5 * SECOND));
     let (image, file) = (unpack_image(cluster.lab.dir())?, configure(&cluster, "")?);
@@ -228,7 +225,6 @@ fn checks_scripts_and_agents_that_cannot_work_are_named_before_they_move_anythin
 
 /// With `fs.protected_regular=2`, root cannot write to the file of another user in a sticky directory.
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn the_file_belongs_to_root_also_after_an_upgrade_from_0_2_0() -> Result {
     let mut single = Single::start("owner")?;
     // A shutdown signals all processes, and may begin with the helpers.
@@ -258,7 +254,6 @@ fn the_file_belongs_to_root_also_after_an_upgrade_from_0_2_0() -> Result {
 
 /// That setting applies to a whole machine. An emulated one gets the marker and the users of the image.
 #[test]
-#[ignore = "boots an emulated machine"]
 fn root_can_append_to_the_file_with_the_sysctls_of_debian() -> Result {
     let mut machine = Machine::boot("protected", "")?;
     for command in [

@@ -174,7 +174,6 @@ fn complaints(machine: &Machine) -> String {
 }
 
 #[test]
-#[ignore = "needs another root file system: make test-slow"]
 fn the_deb_the_rpm_and_the_archive_serve_on_debian_11() -> Result {
     let scene = Scene::start("debian11", DEBIAN_11, [DEB, RPM, TAR])?;
     assert_eq!(complaints(&scene.machines[0]), "");
@@ -182,7 +181,6 @@ fn the_deb_the_rpm_and_the_archive_serve_on_debian_11() -> Result {
 }
 
 #[test]
-#[ignore = "needs another root file system: make test-slow"]
 fn the_deb_serves_on_debian_13_without_polkit() -> Result {
     let scene = Scene::start("debian13", DEBIAN_13, [DEB; 3])?;
     assert_eq!(complaints(&scene.machines[0]), "");
@@ -191,7 +189,6 @@ fn the_deb_serves_on_debian_13_without_polkit() -> Result {
 
 /// Also shows that the disk is used again although this systemd cannot mount it into the sandbox.
 #[test]
-#[ignore = "needs another root file system: make test-slow"]
 fn the_rpm_restarts_vipd_after_an_upgrade_and_hands_over_when_it_is_removed() -> Result {
     let scene = Scene::start("rpm", DEBIAN_11, [RPM; 3])?;
     let holder = scene.answering("no fault", Stamp::now())?;

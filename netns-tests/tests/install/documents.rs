@@ -231,7 +231,6 @@ fn the_commands_of_the_guide_make_three_new_hosts_serve_an_address() -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn reloads_of_haproxy_move_nothing_with_the_documented_check_of_its_socket() -> Result {
     let scene = Scene::new("haproxy")?;
     let care = blocks(&document("docs/guides/proxies.md"), "## Proxy care");

@@ -58,13 +58,11 @@ fn gate(name: &str, release: Release, skipped: &[&str]) -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn the_gate_works_on_debian_12() -> Result {
     gate("bookworm", Release::Bookworm, &[TIMED.as_slice(), &TCX].concat())
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn the_gate_works_on_debian_13() -> Result {
     gate("trixie", Release::Trixie, &TIMED)
 }
@@ -106,7 +104,6 @@ fn platform(name: &str, release: Release) -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn three_hosts_serve_with_the_rights_of_the_unit_on_debian_11() -> Result {
     platform("unit-11", Release::Bullseye)
 }
@@ -117,7 +114,6 @@ fn three_hosts_serve_with_the_rights_of_the_unit_on_debian_12() -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn three_hosts_serve_with_the_rights_of_the_unit_on_debian_13() -> Result {
     platform("unit-13", Release::Trixie)
 }
@@ -167,19 +163,16 @@ fn graceful_move(name: &str, release: Release) -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn three_hosts_move_gracefully_on_debian_11() -> Result {
     graceful_move("graceful-11", Release::Bullseye)
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn three_hosts_move_gracefully_on_debian_12() -> Result {
     graceful_move("graceful-12", Release::Bookworm)
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn three_hosts_move_gracefully_on_debian_13() -> Result {
     graceful_move("graceful-13", Release::Trixie)
 }
@@ -359,37 +352,31 @@ fn qdiscs(name: &str, release: Release) -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn hosts_serve_on_bonds_vlans_and_vrfs_on_debian_11() -> Result {
     interfaces("interfaces-11", Release::Bullseye)
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn hosts_serve_on_bonds_vlans_and_vrfs_on_debian_12() -> Result {
     interfaces("interfaces-12", Release::Bookworm)
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn hosts_serve_on_bonds_vlans_and_vrfs_on_debian_13() -> Result {
     interfaces("interfaces-13", Release::Trixie)
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn other_qdiscs_and_filters_are_respected_on_debian_11() -> Result {
     qdiscs("qdiscs-11", Release::Bullseye)
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn other_qdiscs_and_filters_are_respected_on_debian_12() -> Result {
     qdiscs("qdiscs-12", Release::Bookworm)
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn other_qdiscs_and_filters_are_respected_on_debian_13() -> Result {
     qdiscs("qdiscs-13", Release::Trixie)
 }
@@ -397,7 +384,6 @@ fn other_qdiscs_and_filters_are_respected_on_debian_13() -> Result {
 /// The machine itself is the host `hap1`, without systemd. Linux 5.10 also counts the gate as locked
 /// memory.
 #[test]
-#[ignore = "needs the kernel of Debian 11"]
 fn root_can_check_a_host_and_start_vipd_by_hand() -> Result {
     let mut cluster = boot("by-hand", Release::Bullseye)?;
     let config = Config::new("lb")
@@ -439,7 +425,6 @@ const REAL_SERVER: &str = "link set lo up\nlink set eth0 up\naddr add 192.168.34
 
 /// LVS works behind the gate with NAT and with direct routing, and so does a virtual MAC address.
 #[test]
-#[ignore = "takes minutes"]
 fn lvs_and_the_virtual_mac_work_on_debian_12() -> Result {
     let mut cluster = boot("lvs", Release::Bookworm)?;
     cluster.connect(Network::Flat)?;

@@ -249,7 +249,6 @@ fn three_hosts_with_haproxy_get_the_lease_and_go_back() -> Result {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_check_with_a_weight_stops_the_migration_unless_it_fails_under_keepalived_too() -> Result {
     let scene = Scene::boot("weighted", 2, Proxy::Haproxy)?;
     let backup = &scene.machines[1];
@@ -275,7 +274,6 @@ fn a_check_with_a_weight_stops_the_migration_unless_it_fails_under_keepalived_to
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn what_would_harm_clients_or_root_is_refused_and_a_boot_is_no_fault() -> Result {
     let mut scene = Scene::boot("refused", 2, Proxy::Nginx)?;
     let [holder, backup] = &*scene.machines else { panic!("two hosts") };
@@ -314,7 +312,6 @@ fn what_would_harm_clients_or_root_is_refused_and_a_boot_is_no_fault() -> Result
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn keepalived_comes_back_if_a_port_is_lost() -> Result {
     let scene = Scene::boot("port", 2, Proxy::Haproxy)?;
     for machine in &scene.machines {
@@ -333,7 +330,6 @@ fn keepalived_comes_back_if_a_port_is_lost() -> Result {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_service_only_on_the_holder_migrates_and_ipv6_prevents_a_half_undo() -> Result {
     const FOLLOW: &str =
         "#!/bin/sh\n[ $3 = MASTER ] && exec systemctl start haproxy\nsystemctl stop haproxy\n";
@@ -363,7 +359,6 @@ fn a_service_only_on_the_holder_migrates_and_ipv6_prevents_a_half_undo() -> Resu
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn keepalived_comes_back_if_vipd_cannot_start() -> Result {
     let scene = Scene::boot("broken", 2, Proxy::Haproxy)?;
     scene.machines.iter().for_each(unfriendly::allow_root_ssh);
@@ -409,7 +404,6 @@ fn keepalived_comes_back_if_vipd_cannot_start() -> Result {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn keepalived_comes_back_if_vipd_fails_while_it_stops() -> Result {
     let scene = Scene::boot("failing", 2, Proxy::Haproxy)?;
     scene.machines.iter().for_each(unfriendly::allow_root_ssh);
@@ -424,7 +418,6 @@ fn keepalived_comes_back_if_vipd_fails_while_it_stops() -> Result {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_host_with_the_record_of_an_earlier_migration_goes_back() -> Result {
     let scene = Scene::boot("stale", 2, Proxy::Haproxy)?;
     scene.machines.iter().for_each(unfriendly::allow_root_ssh);
@@ -438,7 +431,6 @@ fn a_host_with_the_record_of_an_earlier_migration_goes_back() -> Result {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_migration_that_is_killed_at_any_step_can_be_repeated_or_undone() -> Result {
     /// Kills `vipctl` when it runs `systemctl` with this verb, before or after the call.
     const SYSTEMCTL: &str = "#!/bin/sh\n\

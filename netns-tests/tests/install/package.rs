@@ -146,7 +146,6 @@ fn the_package_serves_during_an_upgrade_and_leaves_nothing_after_a_purge() -> Re
 
 /// The first builds had no package, and gave `vipctl` to the members of the group `vipd`.
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn the_package_moves_people_out_of_the_group_that_can_read_the_key() -> Result {
     let lab = Lab::new("members")?;
     let host = lab.host("hap1", &["192.168.34.132/24"])?;
@@ -186,7 +185,6 @@ fn the_package_moves_people_out_of_the_group_that_can_read_the_key() -> Result {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn lintian_finds_no_error_in_the_package() -> Result {
     let lab = Lab::new("lintian")?;
     let package = guide::package(lab.dir()).display().to_string();

@@ -122,7 +122,6 @@ fn assert_refused(machine: &Machine, line: &str, cause: &str) {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_pair_and_a_witness_join_after_each_usual_mistake() -> Result {
     let servers = WebServers::boot("tokens", 3)?;
     side_by_side(servers.machines.iter(), |machine| type_line(machine, "sudo dpkg -i *.deb"));
@@ -193,7 +192,6 @@ fn a_third_host_joins_with_its_first_token_after_each_failure() -> Result {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_second_init_is_refused_and_a_renamed_host_serves_unless_it_is_a_clone() -> Result {
     let servers = WebServers::boot("renamed", 2)?;
     side_by_side(servers.machines.iter(), |machine| type_line(machine, "sudo dpkg -i *.deb"));
@@ -217,7 +215,6 @@ fn a_second_init_is_refused_and_a_renamed_host_serves_unless_it_is_a_clone() -> 
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn the_playbook_sets_up_two_hosts_and_changes_nothing_the_second_time() -> Result {
     let pair = WebServers::boot("ansible", 2)?;
     for machine in &pair.machines {

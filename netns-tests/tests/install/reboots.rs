@@ -288,37 +288,31 @@ fn reboot_with_keepalived(count: usize) -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn three_hosts_reboot_in_turn_without_a_cut() -> Result {
     reboot_with_vipd(3, false)
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn three_hosts_with_preemption_reboot_in_turn_without_a_cut() -> Result {
     reboot_with_vipd(3, true)
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn three_hosts_with_keepalived_cut_connections() -> Result {
     reboot_with_keepalived(3)
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn two_hosts_reboot_in_turn_without_a_cut() -> Result {
     reboot_with_vipd(2, false)
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn two_hosts_with_preemption_reboot_in_turn_without_a_cut() -> Result {
     reboot_with_vipd(2, true)
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn the_job_of_the_manual_reboots_a_host_only_while_the_other_one_is_there() -> Result {
     let manual = guide::document("docs/guides/operations.md");
     let line = guide::block(&guide::blocks(&manual, "## Automatic reboots"), "text");
@@ -359,7 +353,6 @@ fn a_shutdown_without_logind_drains_and_a_stop_of_its_unit_does_not() -> Result 
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn two_hosts_with_keepalived_cut_connections() -> Result {
     reboot_with_keepalived(2)
 }

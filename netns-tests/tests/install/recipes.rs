@@ -119,7 +119,6 @@ impl Cluster {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_pair_keeps_the_promise_of_each_recipe() -> Result {
     let file_of_init = block(&guide::all_blocks(&document("README.md")), "toml");
     let pair = Cluster::start("recipes", 2, &file_of_init)?;
@@ -214,7 +213,6 @@ fn backup_gets_its_challenge_and_warns_of_its_certificate(pair: &Cluster) -> Res
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn the_last_of_three_hosts_serves_after_two_crashes() -> Result {
     let with_lease = recipe_file("last-host").replace("safety = \"vrrp\"\n", "");
     let mut cluster = Cluster::start("lasthost", 3, &with_lease)?;

@@ -37,7 +37,6 @@ fn survives(stack: &mut Stack, seconds: u64, event: impl FnOnce(&mut Stack) -> R
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn the_commands_of_the_page_build_a_cluster_that_survives_the_loss_of_a_load_balancer() -> Result {
     let mut stack = Stack::boot()?;
     stack.follow_page(|heading| eprintln!("{heading}"))?;
@@ -45,7 +44,6 @@ fn the_commands_of_the_page_build_a_cluster_that_survives_the_loss_of_a_load_bal
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn two_load_balancers_with_a_witness_survive_the_loss_of_one() -> Result {
     let mut stack = Stack::boot_only("hap1,hap2,etcd,psql,mon1")?;
     stack.follow(&DATABASES)?;
@@ -54,7 +52,6 @@ fn two_load_balancers_with_a_witness_survive_the_loss_of_one() -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn the_address_leaves_an_envoy_without_a_server_for_writes() -> Result {
     let mut stack = Stack::boot()?;
     stack.follow(&DATABASES)?;
@@ -78,7 +75,6 @@ fn the_address_leaves_an_envoy_without_a_server_for_writes() -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn the_address_follows_the_primary_that_patroni_promotes() -> Result {
     let mut stack = Stack::boot_only("etcd,psql,mon1")?;
     stack.follow(&["1.", "2.", "3.", "The address on the primary"])?;
@@ -89,7 +85,6 @@ fn the_address_follows_the_primary_that_patroni_promotes() -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn the_address_follows_a_switchover_of_repmgr() -> Result {
     let stack = Stack::boot_only("psql,mon1")?;
     stack.follow(&["1.", "A cluster with repmgr", "vipd with repmgr"])?;
@@ -99,7 +94,6 @@ fn the_address_follows_a_switchover_of_repmgr() -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn vipd_replaces_pacemaker_host_by_host_while_clients_write() -> Result {
     let mut stack = Stack::boot()?;
     stack.follow(&DATABASES)?;

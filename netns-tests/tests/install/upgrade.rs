@@ -268,44 +268,37 @@ fn upgrade_and_roll_back(earlier: &Release, lease: Duration) -> Result {
 }
 
 #[test]
-#[ignore = "builds an earlier release: make test-slow"]
 fn three_hosts_go_from_8abf4a6_to_this_build_and_back_and_lose_no_request() -> Result {
     // Beside 8abf4a6, a restart with the default lease gets only 0.6 s.
     upgrade_and_roll_back(&Release::earlier("8abf4a6", "0.1.0"), PATIENT_LEASE)
 }
 
 #[test]
-#[ignore = "builds an earlier release: make test-slow"]
 fn three_hosts_go_from_c0ab011_to_this_build_and_back_with_the_default_lease() -> Result {
     upgrade_and_roll_back(&Release::earlier("c0ab011", "0.2.0"), DEFAULT_LEASE)
 }
 
 #[test]
-#[ignore = "builds an earlier release: make test-slow"]
 fn three_hosts_go_from_c0ab011_to_this_build_and_back_with_a_patient_lease() -> Result {
     upgrade_and_roll_back(&Release::earlier("c0ab011", "0.2.0"), PATIENT_LEASE)
 }
 
 #[test]
-#[ignore = "builds an earlier release: make test-slow"]
 fn three_hosts_go_from_33145fb_to_this_build_and_back_with_a_patient_lease() -> Result {
     upgrade_and_roll_back(&Release::earlier("33145fb", "0.3.0"), PATIENT_LEASE)
 }
 
 #[test]
-#[ignore = "builds an earlier release: make test-slow"]
 fn three_hosts_go_from_d4c73ce_to_this_build_and_back_with_a_patient_lease() -> Result {
     upgrade_and_roll_back(&Release::earlier("d4c73ce", "0.4.0"), PATIENT_LEASE)
 }
 
 #[test]
-#[ignore = "builds an earlier release: make test-slow"]
 fn three_hosts_go_from_a3777a1_to_this_build_and_back_with_a_patient_lease() -> Result {
     upgrade_and_roll_back(&Release::earlier("a3777a1", "0.5.0"), PATIENT_LEASE)
 }
 
 #[test]
-#[ignore = "builds an earlier release: make test-slow"]
 fn restarts_get_their_long_term_only_while_no_host_runs_8abf4a6() -> Result {
     let (earlier, lab) = (Release::earlier("8abf4a6", "0.1.0"), Lab::new("restart-term")?);
     let (current, short) = (Release::current(&lab), Duration::from_millis(600));

@@ -70,7 +70,6 @@ fn wait_for(cluster: &ThreeNodes, what: &str, wanted: &[&str]) -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn each_fault_fires_its_own_alert_and_no_other() -> Result {
     let mut cluster = ThreeNodes::new("alerts", Kind::Lease)?.with_short_voter_timeout();
     let switch = cluster.lab.dir().join("offline");

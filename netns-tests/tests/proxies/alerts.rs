@@ -100,7 +100,6 @@ fn a_lost_quorum_reaches_the_mailbox_and_a_webhook_that_was_down() -> Result {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_closed_port_warns_on_a_backup_and_moves_the_address_from_the_holder() -> Result {
     let site = Site::with_options("alert-ports", 2, SETUP, ALERTS)?;
     site.nft(0, FIREWALL)?;

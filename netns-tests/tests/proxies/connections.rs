@@ -310,7 +310,6 @@ fn ipv6_clients_are_reset_when_their_load_balancer_is_gone() -> Result {
 const MANY: usize = 1500;
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn many_clients_are_reset_and_cost_little_while_nothing_happens() -> Result {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, most.min(65_536), most).unwrap();

@@ -62,7 +62,6 @@ fn an_unplugged_backup_mails_only_its_own_trouble() -> Result {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn hosts_that_reboot_together_say_so_before_and_after() -> Result {
     let (mut site, chats) = start("all-reboot", 2)?;
     thread::scope(|scope| {
@@ -170,19 +169,16 @@ fn upkeep_shows_no_warning(count: usize) -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn upgrades_pauses_and_reboots_of_a_pair_show_no_needless_warning() -> Result {
     upkeep_shows_no_warning(2)
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn upgrades_pauses_and_reboots_of_three_hosts_show_no_needless_warning() -> Result {
     upkeep_shows_no_warning(3)
 }
 
 #[test]
-#[ignore = "takes a minute: make test-slow"]
 fn a_host_that_joins_a_pair_causes_no_warning() -> Result {
     let (mut site, chats) = start("joins", 2)?;
     site.start_readers();
@@ -201,13 +197,11 @@ fn a_host_that_joins_a_pair_causes_no_warning() -> Result {
 }
 
 #[test]
-#[ignore = "takes a minute: make test-slow"]
 fn ten_changes_of_a_pair_show_no_warning() -> Result {
     changes_show_no_warning(2)
 }
 
 #[test]
-#[ignore = "takes a minute: make test-slow"]
 fn ten_changes_of_three_hosts_show_no_warning() -> Result {
     changes_show_no_warning(3)
 }

@@ -118,19 +118,16 @@ fn applications_outlive_the_drain_of_a_pair_without_polkit() -> Result {
 }
 
 #[test]
-#[ignore = "takes a minute: make test-slow"]
 fn applications_outlive_the_drain_of_a_pair_with_polkit() -> Result {
     reboot_fails_no_client("apps-b", 2, "", "shutdown -r now")
 }
 
 #[test]
-#[ignore = "takes a minute: make test-slow"]
 fn applications_outlive_the_drain_of_three_hosts_without_polkit() -> Result {
     reboot_fails_no_client("apps-c", 3, NO_POLKIT, "shutdown -r now")
 }
 
 #[test]
-#[ignore = "takes a minute: make test-slow"]
 fn applications_outlive_the_drain_of_three_hosts_with_polkit() -> Result {
     reboot_fails_no_client("apps-d", 3, "", "systemctl reboot")
 }
@@ -140,7 +137,6 @@ fn wait_for_delay(machine: &Machine, seconds: u32) {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_removed_holder_drains_and_its_package_leaves_logind_as_it_was() -> Result {
     let site = Site::with("removed", 3, APPLICATIONS, "")?;
     let holder = site.holder().expect("a holder");

@@ -40,7 +40,6 @@ fn a_holder_keeps_serving_with_600_interfaces() -> Result {
 }
 
 #[test]
-#[ignore = "holds the kernel's network lock for long: make test-slow"]
 fn a_holder_keeps_serving_with_2000_interfaces() -> Result {
     the_holder_gets_interfaces_and_an_upgrade("moreveths", 2000)
 }

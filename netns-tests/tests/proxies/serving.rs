@@ -52,7 +52,6 @@ fn a_full_proxy_keeps_the_address_of_a_pair_until_it_serves_nobody() -> Result {
 }
 
 #[test]
-#[ignore = "the simulator and the test of a pair cover it: make test-slow"]
 fn a_full_proxy_keeps_a_lease_until_it_serves_nobody() -> Result {
     overload("full3", 3)
 }
@@ -77,7 +76,6 @@ fn a_pair_moves_nothing_for_a_stall_at_a_restart_or_beside_a_standby() -> Result
 }
 
 #[test]
-#[ignore = "mostly waits, and the simulator covers it: make test-slow"]
 fn a_long_outage_of_the_switch_ends_no_connection() -> Result {
     let site = start("outage", 3)?;
     let stream = site.wait_for_connection()?;

@@ -34,7 +34,6 @@ fn init_again(machine: &Machine, options: &str) -> String {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_unit_without_a_process_is_named_with_the_one_to_use() -> Result {
     let wrapper = "cd /etc/systemd/system; mkdir nginx.service.d
         printf '[Unit]\\nPartOf=web.service\\n' >nginx.service.d/part.conf
@@ -84,7 +83,6 @@ fn an_address_that_refuses_clients_is_not_ok() -> Result {
 }
 
 #[test]
-#[ignore = "a rarer case: make test-slow"]
 fn a_port_that_returns_on_a_backup_moves_nothing() -> Result {
     let site = Site::with("returns", 2, &nginx(&["80", "81"]), "")?;
     let (changes, holder) = (site.changes(), site.holder().expect("a holder"));
@@ -112,7 +110,6 @@ fn a_port_that_returns_on_a_backup_moves_nothing() -> Result {
 }
 
 #[test]
-#[ignore = "a rarer case: make test-slow"]
 fn a_move_to_a_host_with_a_closed_port_names_the_port() -> Result {
     let site = Site::with("flaw", 2, &nginx(&["80"]), "")?;
     let old = site.holder().expect("a holder");
@@ -136,7 +133,6 @@ fn a_move_to_a_host_with_a_closed_port_names_the_port() -> Result {
 }
 
 #[test]
-#[ignore = "a rarer case: make test-slow"]
 fn a_proxy_that_waits_for_the_network_in_a_boot_is_no_fault() -> Result {
     let slow =
         "printf '[Unit]\\nBefore=nginx.service\\n[Service]\\nType=oneshot\\nExecStart=sleep 18\\n\
@@ -159,7 +155,6 @@ fn a_proxy_that_waits_for_the_network_in_a_boot_is_no_fault() -> Result {
 }
 
 #[test]
-#[ignore = "a rarer case: make test-slow"]
 fn a_leftover_admin_socket_gives_no_result() -> Result {
     let haproxy = "printf 'frontend site\\n bind :80\\n' >>/etc/haproxy/haproxy.cfg; systemctl restart haproxy";
     let site = Site::with("old-socket", 2, haproxy, "")?;

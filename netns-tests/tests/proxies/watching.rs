@@ -115,7 +115,6 @@ fn a_tcp_proxy_keeps_the_address_when_full_and_loses_it_when_hung() -> Result {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_full_haproxy_keeps_the_address_with_the_file_of_an_older_release() -> Result {
     let site = Site::with("watch-old", 2, &haproxy("", "\n mode http"), OLD_FILE)?;
     let clients = (0..LIMIT).map(|_| site.wait_for_connection()).collect::<Result<Vec<_>>>()?;
@@ -129,7 +128,6 @@ fn a_full_haproxy_keeps_the_address_with_the_file_of_an_older_release() -> Resul
 }
 
 #[test]
-#[ignore = "takes five minutes: make test-slow"]
 fn a_full_haproxy_keeps_the_address_for_five_minutes() -> Result {
     let site = Site::with("watch-long", 2, &haproxy("mode 660 group haproxy", ""), "")?;
     let clients = (0..LIMIT).map(|_| site.wait_for_connection()).collect::<Result<Vec<_>>>()?;
@@ -158,7 +156,6 @@ fn fill_nginx(site: &Site) -> Result<Vec<TcpStream>> {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_full_nginx_keeps_the_address_with_the_file_of_an_older_release() -> Result {
     let site = Site::with("watch-closes", 2, &nginx(), OLD_FILE)?;
     let _clients = fill_nginx(&site)?;
@@ -213,7 +210,6 @@ END
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn two_groups_share_an_haproxy_and_follow_its_servers() -> Result {
     let setup = haproxy("mode 660 group haproxy", "check inter 300ms");
     let second = "$a[[group]]\\nname = \"two\"\\nvrid = 86\\naddresses = [\"192.168.34.86/24\"]\\n\

@@ -50,7 +50,6 @@ fn start(machine: &mut Machine) -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn clients_do_not_notice_corrections_of_the_clocks() -> Result {
     let mut machine = Machine::with("clocks", Release::Bookworm, "", &["/bin/ip".into()])?;
     start(&mut machine)?;

@@ -198,7 +198,6 @@ fn a_node_serves_after_the_other_one_and_the_witness_have_crashed() -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn the_last_node_of_a_larger_cluster_serves_after_all_others_have_crashed() -> Result {
     let shapes = [(3, 1), (5, 0), (4, 1)];
     shapes
@@ -404,7 +403,6 @@ fn a_wrong_confirmation_ends_with_the_first_contact_and_the_audit_finds_it() -> 
 
 /// Its old record gives this host the only vote.
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_confirmed_host_that_could_not_store_the_new_record_does_not_use_the_old_one() -> Result {
     let mut cluster = ThreeNodes::new("oldera", Kind::Lease)?.with_short_voter_timeout();
     let disks = cluster.hosts.iter().map(Disk::state).collect::<Result<Vec<_>>>()?;

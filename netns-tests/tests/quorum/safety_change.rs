@@ -136,7 +136,6 @@ fn a_third_host_comes_and_goes_by_apply() -> Result {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_third_host_comes_and_goes_by_reloads() -> Result {
     two_hosts_become_three_and_two_again(
         &mut Rig::start("byreload", "400ms", DEFAULT_LEASE)?,
@@ -145,7 +144,6 @@ fn a_third_host_comes_and_goes_by_reloads() -> Result {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_third_host_comes_and_goes_by_restarts() -> Result {
     two_hosts_become_three_and_two_again(
         &mut Rig::start("byrestart", "1s", PATIENT_LEASE)?,

@@ -56,7 +56,6 @@ fn starve(thread: Pid) {
 }
 
 #[test]
-#[ignore = "takes a whole processor: make test-slow"]
 fn a_daemon_that_never_catches_up_is_not_killed_as_stuck() -> Result {
     let mut cluster = ThreeNodes::new("overload", Kind::Lease)?;
     let group = |n: u8| Group::new(&format!("g{n}"), n).address(format!("10.34.0.{n}/32"));

@@ -124,7 +124,6 @@ fn take_over(label: &str, group: Group, addresses: &[IpAddr], source: &str) -> R
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn five_thousand_addresses_move_and_no_advert_is_late() -> Result {
     let addresses: Vec<IpAddr> =
         (0..5000_u32).map(|n| IpAddr::from((0x0a22_0000 + 256 + n).to_be_bytes())).collect();

@@ -478,7 +478,6 @@ fn without_polkit_vipd_manages_the_units_on_the_lists_and_no_others() {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn check_finds_no_fault_while_systemd_is_slow_or_polkit_hangs() {
     const FAULT: &str = "cannot start or stop";
     let host = ready(r#"proxy = { unit = "haproxy.service" }"#);

@@ -116,7 +116,6 @@ fn wait_for_both(machine: &nspawn::Host) -> netns_tests::Result<Value> {
 }
 
 #[test]
-#[ignore = "takes minutes: make test-slow"]
 fn twenty_reboots_of_the_standby_and_twenty_restarts_cut_no_power() -> netns_tests::Result {
     let rig = FencedCluster::new("reboots", 2, Safety::LeaseFence, FAST_DEVICE, DEFAULT_WAITS)?;
     let dir = rig.cluster.lab.dir().display();

@@ -70,7 +70,6 @@ fn invite(member: &nspawn::Host, new: &nspawn::Host, arguments: &str) {
 
 /// In the second round, the hosts have seen each of the files before.
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn two_hosts_join_at_once_through_different_members() -> Result {
     let lab = Lab::new("joins")?;
     let (machines, _hosts) = machines(&lab, 4)?;
@@ -145,7 +144,6 @@ fn wait_until_well(host: &nspawn::Host) {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_running_service_uses_a_disk_that_was_read_only_at_its_start() -> Result {
     let lab = Lab::new("remount")?;
     let (machines, _hosts) = three_machines(&lab)?;
@@ -165,7 +163,6 @@ fn a_running_service_uses_a_disk_that_was_read_only_at_its_start() -> Result {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_host_whose_old_state_directory_is_moved_back_is_a_new_voter() -> Result {
     let lab = Lab::new("moved-back")?;
     let (machines, _hosts) = three_machines(&lab)?;

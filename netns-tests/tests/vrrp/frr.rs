@@ -137,7 +137,6 @@ fn vipd_and_frr_take_over_from_each_other_with_vrrp_version_3() -> Result {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn vipd_and_frr_take_over_from_each_other_with_vrrp_version_2() -> Result {
     hands_over(2, SECOND)
 }

@@ -52,7 +52,6 @@ fn examine(site: &mut Routed, n: usize, command: &str, more: &str) -> Result<Str
 }
 
 #[test]
-#[ignore = "takes half a minute"]
 fn it_visits_every_host_twice_and_all_keep_their_own_address() -> Result {
     let (mut site, cloud) = account("visits")?;
     (0..3).try_for_each(|n| configure_secondary(&site, n))?;

@@ -11,7 +11,6 @@ use super::{assert_no_run_failed, call, hetzner_with};
 use crate::common::MS;
 
 #[test]
-#[ignore = "takes a minute"]
 fn six_addresses_move_ten_times_without_a_failed_run() -> Result {
     let vips = floating_ips().map(IpAddr::V4);
     let (mut site, cloud) = hetzner_with("six", &vips)?;

@@ -49,7 +49,6 @@ fn wait_ready(site: &Site, n: usize) {
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn the_holder_joins_again_after_a_reset() -> Result {
     let mut site = Site::boot("kubeadm")?;
     prepare(&site);

@@ -171,7 +171,6 @@ impl Installation {
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn docker_serves_from_the_installation_to_the_removal() -> Result {
     let site = Site::boot("docker")?;
     site.run_on_each("systemctl enable --now docker");
@@ -195,7 +194,6 @@ fn docker_serves_from_the_installation_to_the_removal() -> Result {
 }
 
 #[test]
-#[ignore = "takes minutes"]
 fn podman_serves_from_the_installation_to_the_removal() -> Result {
     let mut installation = Installation { site: Site::boot("podman")?, engine: PODMAN };
     installation.live()?;

@@ -121,7 +121,6 @@ fn a_client_on_the_new_holder_is_reset_and_counted() -> Result {
 }
 
 #[test]
-#[ignore = "builds an earlier release"]
 fn a_move_to_or_from_an_earlier_release_is_refused() -> Result {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/old-package.sh");
     let made = run::output(&[script, "c0ab011"], "", Duration::from_hours(1))?;

@@ -32,44 +32,37 @@ fn passes_with(story: &Story, packages: &[PathBuf]) -> Result {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_site_gives_up_port_80_and_later_its_proxy_hangs() -> Result {
     passes(&story(Nginx, &[TwoPorts], &[(GiveUpPort, All), (Hang, Holder)]))
 }
 
 #[test]
-#[ignore = "takes a minute or two: make test-slow"]
 fn a_firewall_limits_new_connections() -> Result {
     passes(&story(Nginx, &[TwoPorts, RateLimit], &[(Reload, Holder)]))
 }
 
 #[test]
-#[ignore = "takes a minute or two: make test-slow"]
 fn only_the_holder_gets_a_port_and_the_address_is_moved() -> Result {
     passes(&story(Nginx, &[], &[(AddPort, Holder), (Move, Backup)]))
 }
 
 #[test]
-#[ignore = "takes a minute or two: make test-slow"]
 fn only_the_holder_gets_a_port_and_the_backup_is_preferred() -> Result {
     passes(&Story { hosts: 3, ..story(Haproxy, &[], &[(AddPort, Holder), (Prefer, Backup)]) })
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn the_log_of_a_caching_nginx_stalls() -> Result {
     // The reload postpones the loader of the cache, whose work looks like an endless loop.
     passes(&story(Nginx, &[Cache], &[(Reload, Holder), (StallLog, Holder)]))
 }
 
 #[test]
-#[ignore = "takes a minute or two: make test-slow"]
 fn the_log_of_apache_stalls() -> Result {
     passes(&story(Apache, &[LowLimit], &[(StallLog, Holder)]))
 }
 
 #[test]
-#[ignore = "takes a minute or two: make test-slow"]
 fn apache_reloads_slowly() -> Result {
     passes(&story(Apache, &[], &[(SlowReload, Holder)]))
 }
@@ -80,7 +73,6 @@ fn haproxy_with_an_admin_socket_is_busy() -> Result {
 }
 
 #[test]
-#[ignore = "takes a minute or two: make test-slow"]
 fn a_holder_with_an_unchecked_server_loses_the_application() -> Result {
     passes(&story(Haproxy, &[AdminSocket, UncheckedServer], &[(LoseApplication, Holder)]))
 }
@@ -91,50 +83,42 @@ fn a_pool_is_full_and_later_the_holder_loses_the_database() -> Result {
 }
 
 #[test]
-#[ignore = "takes a minute or two: make test-slow"]
 fn a_firewall_closes_the_port_beside_a_statistics_page() -> Result {
     passes(&story(Pool, &[StatisticsPort], &[(ClosePort, Holder)]))
 }
 
 #[test]
-#[ignore = "takes a minute or two: make test-slow"]
 fn the_proxies_stop_listening_on_ipv6() -> Result {
     passes(&story(Nginx, &[TwoFamilies], &[(GiveUpFamily, All)]))
 }
 
 #[test]
-#[ignore = "a rarer case: make test-slow"]
 fn the_firewalls_of_all_hosts_close_port_80() -> Result {
     passes(&story(Nginx, &[TwoPorts], &[(ClosePort, All), (CrashWithBrokenFile, Holder)]))
 }
 
 #[test]
-#[ignore = "a rarer case: make test-slow"]
 fn the_logs_of_all_hosts_stall() -> Result {
     passes(&story(Nginx, &[], &[(StallLog, All), (Hang, Holder)]))
 }
 
 #[test]
-#[ignore = "a rarer case: make test-slow"]
 fn apache_gives_up_port_80_and_later_its_workers_hang() -> Result {
     passes(&story(Apache, &[TwoPorts], &[(GiveUpPort, All), (HangWorkers, Holder)]))
 }
 
 #[test]
-#[ignore = "a rarer case: make test-slow"]
 fn postfix_crashes_and_hangs() -> Result {
     passes(&story(Postfix, &[], &[(Crash, Holder), (Hang, Holder)]))
 }
 
 #[test]
-#[ignore = "builds an earlier release: make test-slow"]
 fn proxies_fail_while_one_host_runs_d4c73ce() -> Result {
     let steps = [(Hang, Holder), (CrashWithBrokenFile, Holder), (LoseApplication, Holder)];
     passes_with(&story(Haproxy, &[AdminSocket], &steps), &[guide::old_package("d4c73ce")])
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn a_firewall_closes_the_port_of_an_nginx_that_has_just_been_full() -> Result {
     let steps = [(ClosePort, Holder), (Fill, Backup), (ClosePort, Holder)];
     passes(&Story { hosts: 3, ..story(Nginx, &[TwoPorts, LowLimit], &steps) })

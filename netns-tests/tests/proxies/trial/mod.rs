@@ -96,7 +96,6 @@ fn numbers(name: &str) -> Vec<u64> {
 /// Stories begin for `VIPD_TRIAL_MINUTES`, from the seed in `VIPD_TRIAL_SEEDS` on. Without minutes, only
 /// the seeds in that variable are played.
 #[test]
-#[ignore = "a search: make trial"]
 fn drawn_stories_do_no_harm_miss_nothing_and_tell_no_lie() {
     let mut seeds = numbers("VIPD_TRIAL_SEEDS");
     if seeds.is_empty() {

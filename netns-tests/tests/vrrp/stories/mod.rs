@@ -232,7 +232,6 @@ fn play(seed: u64) -> Result<Outcome> {
 }
 
 #[test]
-#[ignore = "takes long with the others: make test-slow"]
 fn imported_files_behave_as_with_keepalived() -> Result {
     let number = |name| std::env::var(name).ok().and_then(|number| number.parse::<u64>().ok());
     let first = number("VIPD_FIRST_STORY").unwrap_or(0);
