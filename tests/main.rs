@@ -13,6 +13,7 @@ mod scratch;
 mod api;
 mod config;
 mod docs;
+mod full_run;
 mod import;
 mod interfaces;
 mod layers;

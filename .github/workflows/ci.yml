@@ -1,19 +1,20 @@
-# Calls the same make targets as .ci/run.
+# Calls the same make targets as .ci/run, and every night `make test-all`.
 name: CI
 
 on:
   push:
     branches: [main]
   pull_request:
-  # A new advisory can concern a dependency that has not changed.
+  # For `make test-all`, and because a new advisory can concern a dependency that has not changed.
   schedule:
-    - cron: "0 5 * * 1"
+    - cron: "0 1 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
 env:
@@ -59,3 +60,30 @@ jobs:
       - run: make --keep-going test test-more
         env:
           VIPD_REQUIRE_LAB: "1"
+
+  all:
+    name: make test-all
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init --cgroupns=host
+    steps:
+      # The tests of upgrades build the earlier releases from the history.
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      # Kubernetes comes from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      # The run ends before the job does, so that it can still print its summary.
+      - run: timeout 340m make test-all
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: test-logs
+          path: target/test-logs
