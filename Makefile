@@ -122,6 +122,7 @@ test-system: root cargo deps ## test single parts against the kernel and real pr
 	@$(TEST) privileged system
 
 test-netns: root cargo deps ## test whole clusters in network namespaces; TESTS=... selects among all (root)
+	@$(if $(TESTS),scripts/deps.sh $(SLOW_PACKAGES))
 	@TESTS="$(TESTS)" $(TEST) lab
 
 test-slow: root cargo ## run the lab tests that .ci/run leaves out, all seeds of the simulator, a short storm, and the fuzzers (root)

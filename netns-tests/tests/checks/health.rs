@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use netns_tests::peer::backend::Backend;
 use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes, VIP};
-use netns_tests::{Host, Result, Stamp, pause, wait_until};
+use netns_tests::{Host, Result, Stamp, http, pause, wait_until};
 
 const SECOND: Duration = Duration::from_secs(1);
 const DATABASE: u16 = 5432;
@@ -99,6 +99,33 @@ fn a_holder_that_cannot_reach_the_database_is_replaced() -> Result {
 #[test]
 fn a_holder_that_cannot_reach_the_database_is_replaced_in_plain_vrrp() -> Result {
     only_the_holder_fails("alone-vrrp", Kind::Vrrp, "")
+}
+
+/// A server that runs on one host stands in for the primary. `install::stack` has the real databases.
+#[test]
+fn only_a_host_that_passes_a_required_check_has_the_address() -> Result {
+    let mut cluster = ThreeNodes::new("required", Kind::Lease)?;
+    let check = format!(
+        "\n[[check]]\nname = \"primary\"\ntcp = \"127.0.0.1:{DATABASE}\"\neffect = \"require\"\n\
+         interval = \"200ms\"\ntimeout = \"1s\"\n"
+    );
+    cluster.start_all(&(cluster.config() + &check))?;
+
+    for n in [2, 1] {
+        let host = cluster.hosts[n].clone();
+        let primary = Backend::start(&host, DATABASE)?;
+        wait_until("an answer from the primary", 20 * SECOND, || {
+            let answer = http::get(&cluster.client, (VIP, DATABASE).into(), SECOND);
+            Ok(answer.is_ok_and(|name| name == host.name()))
+        })?;
+
+        drop(primary);
+        wait_until("no host with the address", 20 * SECOND, || Ok(cluster.holders()?.is_empty()))?;
+    }
+
+    let events = cluster.watch.events();
+    assert!(events.iter().all(|event| event.ip != VIP || event.host != "hap1"), "{events:?}");
+    Ok(())
 }
 
 #[test]

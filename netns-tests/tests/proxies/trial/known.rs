@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use netns_tests::{Result, guide};
+use netns_tests::Result;
 
 use super::story::Disturbance::{
     AddPort, ClosePort, Crash, CrashWithBrokenFile, Fill, GiveUpFamily, GiveUpPort, Hang,
@@ -17,7 +17,7 @@ use super::story::Target::{All, Backup, Holder};
 use super::story::{Disturbance, Feature, Proxy, Story, Target};
 use super::try_story;
 
-fn story(proxy: Proxy, features: &[Feature], steps: &[(Disturbance, Target)]) -> Story {
+pub(super) fn story(proxy: Proxy, features: &[Feature], steps: &[(Disturbance, Target)]) -> Story {
     Story { proxy, hosts: 2, features: features.to_vec(), steps: steps.to_vec() }
 }
 
@@ -25,7 +25,7 @@ fn passes(story: &Story) -> Result {
     passes_with(story, &[])
 }
 
-fn passes_with(story: &Story, packages: &[PathBuf]) -> Result {
+pub(super) fn passes_with(story: &Story, packages: &[PathBuf]) -> Result {
     let outcome = try_story(story, packages)?;
     assert!(outcome.failure.is_none(), "{}", outcome.failure.unwrap_or_default());
     Ok(())
@@ -110,12 +110,6 @@ fn apache_gives_up_port_80_and_later_its_workers_hang() -> Result {
 #[test]
 fn postfix_crashes_and_hangs() -> Result {
     passes(&story(Postfix, &[], &[(Crash, Holder), (Hang, Holder)]))
-}
-
-#[test]
-fn proxies_fail_while_one_host_runs_d4c73ce() -> Result {
-    let steps = [(Hang, Holder), (CrashWithBrokenFile, Holder), (LoseApplication, Holder)];
-    passes_with(&story(Haproxy, &[AdminSocket], &steps), &[guide::old_package("d4c73ce")])
 }
 
 #[test]

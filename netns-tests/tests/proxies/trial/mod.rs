@@ -16,6 +16,7 @@ mod clients;
 mod files;
 mod judge;
 mod known;
+mod mixed;
 mod play;
 mod protocols;
 mod stage;
