@@ -15,7 +15,7 @@ use netns_tests::{Error, Host, Lab, Result, Stamp, guide, pause};
 use crate::bed::{BACKUP, HOLDER};
 use crate::idle::{REPETITIONS, ROLES, number, windows};
 use crate::installed::{Installed, Software};
-use crate::measure::{MEMORY, Measure, PERCENT, Samples, Table};
+use crate::measure::{MEMORY_MIB, Measure, PERCENT, Samples, Table};
 use crate::progress::Progress;
 
 /// Some work of vipd comes only every ten seconds, so this part measures longer than the others.
@@ -114,7 +114,7 @@ fn rows_of(cluster: Cluster, size: &str, idle: &Costs, with_clients: &Costs) -> 
     rows.push(compared("packets of all hosts", "a second", Cost::Packets));
 
     let memory = compared("memory, holder", "MiB RSS", Cost::Memory);
-    rows.push(if is_judged { memory.target(MEMORY) } else { memory });
+    rows.push(if is_judged { memory.limit(MEMORY_MIB) } else { memory });
 
     let holder = Cost::Cpu(HOLDER);
     let busy = with_clients.of((cluster, holder));

@@ -6,7 +6,7 @@ use netns_tests::usage::Usage;
 use netns_tests::{Result, Stamp, pause};
 
 use crate::bed::{BACKUP, Bed, HOLDER};
-use crate::measure::{MEMORY, PERCENT, Samples, Table};
+use crate::measure::{MEMORY_MIB, PERCENT, Samples, Table};
 use crate::progress::Progress;
 use crate::setting::Setting::{self, Lease, ShortLease, Vrrp};
 use crate::setting::Size;
@@ -43,7 +43,7 @@ pub(crate) fn measure(chosen: &[Setting], window: Duration, progress: &Progress)
 
     for setting in [Lease, Vrrp] {
         let key = (Size::ONE, HOLDER);
-        rows.push(costs.rss.row("memory, holder", "MiB RSS", setting, key).target(MEMORY));
+        rows.push(costs.rss.row("memory, holder", "MiB RSS", setting, key).limit(MEMORY_MIB));
         rows.push(costs.pss.row("memory, holder", "MiB PSS", setting, key));
     }
     Ok(Table::new(format!("Idle with one group, {}", windows(window)), rows))

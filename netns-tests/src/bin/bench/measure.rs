@@ -9,9 +9,9 @@ use crate::setting::Setting;
 
 /// The unit of processor time.
 pub(crate) const PERCENT: &str = "% of a core";
-/// vipd may need this many times the memory of keepalived. It needs much less, so only a gross
-/// regression misses this target.
-pub(crate) const MEMORY: f64 = 2.0;
+/// vipd needs about 22 MiB, so only a gross regression misses this limit. A ratio would be no good,
+/// because the memory of keepalived differs by half between runs.
+pub(crate) const MEMORY_MIB: f64 = 32.0;
 
 /// The results of one part of the benchmark.
 pub(crate) struct Table {
