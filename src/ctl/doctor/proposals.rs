@@ -110,7 +110,10 @@ async fn of_proxy(service: &Service, address: IpAddr) -> Vec<Proposal> {
     all.sort_by_key(|at| (at.ip().is_loopback(), !is_web_port(at), at.port()));
     let is_public = |at: &&SocketAddr| at.ip().is_unspecified() || at.ip() == address;
     let of_clients = all.iter().filter(is_public).filter(|at| !service.is_side_page(at.port()));
-    let port = of_clients.min_by_key(|at| !takes_clients_of(address, **at)).map(SocketAddr::port);
+    // Beside HTTPS, port 80 usually only redirects.
+    let merit = |at: &&SocketAddr| (!takes_clients_of(address, **at), at.port() != 443);
+    let port = of_clients.min_by_key(merit).map(SocketAddr::port);
+
     let mut what = UnitProgress { unit: service.unit.clone(), port, test_port: None };
     if found.is_empty() {
         let is_harmless =
