@@ -1,11 +1,11 @@
 //! Supervises the proxy of a group: starts and stops it, and restarts it in place after a failure.
 //! After too many failures the group moves to another host.
 
+mod history;
 mod operator;
 mod placement;
 mod restart;
 mod sharing;
-mod standing;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::monitoring::message;
 use crate::monitoring::status::faults::ProxyChange;
 use crate::node::event::{MAX_FAILURES, ProxyEvent, ProxyFailures, ProxyNotice, ProxyOrder};
 
-use standing::{RESTART_GAP, Standing};
+use history::{History, RESTART_GAP};
 
 pub(crate) use sharing::ProxyUse;
 
@@ -44,7 +44,7 @@ pub(crate) struct ProxySupervisor {
     failures: VecDeque<Instant>,
     /// The failures have changed, and must be saved and sent to the peers.
     failures_changed: bool,
-    standing: Standing,
+    history: History,
     /// The proxy runs but must be restarted.
     must_restart: bool,
     /// An operator works on the group or on this host: the proxy is not started, stopped or
@@ -102,7 +102,7 @@ impl ProxySupervisor {
             order: None,
             failures: VecDeque::new(),
             failures_changed: false,
-            standing: Standing::GOOD,
+            history: History::GOOD,
             must_restart: false,
             left_alone: false,
             down_since: None,
@@ -164,7 +164,7 @@ impl ProxySupervisor {
     /// The penalty of the host for this proxy. After too many failures the host cannot serve until
     /// the proxy runs again, and is chosen last until the proxy is stable.
     pub(crate) fn penalty(&self) -> u8 {
-        self.standing.penalty()
+        self.history.penalty()
     }
 
     /// Whether the host can serve.
@@ -250,7 +250,7 @@ impl ProxySupervisor {
 
     pub(crate) fn set_wanted(&mut self, wanted: bool) {
         if !self.wanted
-            && let Standing::Good { start_at } = &mut self.standing
+            && let History::Good { start_at } = &mut self.history
         {
             *start_at = None;
         }
@@ -275,7 +275,7 @@ impl ProxySupervisor {
         }
         self.must_restart = false;
         if !self.has_operator_job() {
-            self.standing = Standing::GOOD;
+            self.history = History::GOOD;
         }
         if self.failures.is_empty() {
             self.last_failure = None;
@@ -289,7 +289,7 @@ impl ProxySupervisor {
         }
         let order = match (&self.state, self.wanted) {
             (State::Stopped | State::Failed, true)
-                if self.should_run() && self.standing.start_at().is_none_or(|at| now >= at) =>
+                if self.should_run() && self.history.start_at().is_none_or(|at| now >= at) =>
             {
                 ProxyOrder::Start
             }
@@ -328,7 +328,7 @@ impl ProxySupervisor {
                 self.order = None;
                 let is_new = was != State::Running(*pid);
                 if !self.must_restart && (is_new || !self.is_fit()) {
-                    self.standing = self.standing.after_start(now);
+                    self.history = self.history.after_start(now);
                 }
                 (State::Running(*pid), is_new.then_some(ProxyChange::Running))
             }
@@ -343,7 +343,7 @@ impl ProxySupervisor {
                 self.order = None;
                 if self.wanted {
                     // The old process prevents the start of a new one.
-                    self.standing = self.standing.after_failure(now, false);
+                    self.history = self.history.after_failure(now, false);
                 }
                 (State::Stuck(why.clone()), Some(ProxyChange::Stuck(why.clone())))
             }
@@ -401,7 +401,7 @@ impl ProxySupervisor {
     /// The proxy did not start. Other hosts are preferred until it runs. Further attempts that fail
     /// do not count, and are logged only if the reason is new.
     fn fail_to_start(&mut self, now: Instant, why: &str) -> Option<ProxyChange> {
-        let is_repeated = matches!(self.standing, Standing::Failed { did_not_start: true, .. });
+        let is_repeated = matches!(self.history, History::Failed { did_not_start: true, .. });
         let is_known = is_repeated && self.last_failure.as_deref() == Some(why);
 
         if self.wanted && !self.left_alone {
@@ -409,7 +409,7 @@ impl ProxySupervisor {
                 self.failures.pop_back();
             }
             self.count_failure(now, why);
-            self.standing = self.standing.after_failure(now, true);
+            self.history = self.history.after_failure(now, true);
         }
         (!is_known).then(|| ProxyChange::NotStarted { why: why.into() })
     }
@@ -421,15 +421,15 @@ impl ProxySupervisor {
         }
         self.count_failure(now, why);
 
-        let was_stable = self.standing.gap().is_none();
+        let was_stable = self.history.gap().is_none();
         if self.has_failed_too_often() || !was_stable {
-            self.standing = self.standing.after_failure(now, false);
+            self.history = self.history.after_failure(now, false);
             return false;
         }
 
         let is_first = self.failures.len() == 1;
         let start_at = if is_first { None } else { Some(now + RESTART_GAP) };
-        self.standing = Standing::Good { start_at };
+        self.history = History::Good { start_at };
         true
     }
 
@@ -450,38 +450,38 @@ impl ProxySupervisor {
         }
     }
 
-    /// Removes expired failures, and ends a standing whose time is over.
+    /// Removes expired failures, and ends a trial or a restart whose time is over.
     pub(crate) fn tick(&mut self, now: Instant) {
         self.expire(now);
 
-        if self.standing_ends_at().is_some_and(|at| now >= at) {
-            let is_restarting = matches!(self.standing, Standing::Restarting { .. });
-            self.standing = if is_restarting { Standing::RestartOverdue } else { Standing::GOOD };
+        if self.history_ends_at().is_some_and(|at| now >= at) {
+            let is_restarting = matches!(self.history, History::Restarting { .. });
+            self.history = if is_restarting { History::RestartOverdue } else { History::GOOD };
         }
     }
 
     /// The holder cannot serve. A proxy that has failed here and must not run on a backup may have
     /// been repaired since, and only a try can show that.
     pub(crate) fn offer_another_try(&mut self, now: Instant) {
-        if let Standing::Failed { at, gap, .. } = self.standing
-            && let Some(until) = self.standing_ends_at()
+        if let History::Failed { at, gap, .. } = self.history
+            && let Some(until) = self.history_ends_at()
             && now >= at + TRY_AGAIN_AFTER
         {
-            self.standing = Standing::OnTrial { until, gap };
+            self.history = History::OnTrial { until, gap };
         }
     }
 
-    fn standing_ends_at(&self) -> Option<Instant> {
+    fn history_ends_at(&self) -> Option<Instant> {
         // A proxy that must not run here cannot show that it is repaired.
         let is_idle = !self.wanted && self.stuck_reason().is_none();
-        match self.standing {
-            Standing::Failed { at, .. } if is_idle => Some(at + self.config.failure_expiry),
-            Standing::OnTrial { until, .. } => Some(until),
-            Standing::Restarting { due_at } => Some(due_at),
-            Standing::Good { .. }
-            | Standing::Failed { .. }
-            | Standing::RestartOverdue
-            | Standing::Stopped(_) => None,
+        match self.history {
+            History::Failed { at, .. } if is_idle => Some(at + self.config.failure_expiry),
+            History::OnTrial { until, .. } => Some(until),
+            History::Restarting { due_at } => Some(due_at),
+            History::Good { .. }
+            | History::Failed { .. }
+            | History::RestartOverdue
+            | History::Stopped(_) => None,
         }
     }
 
@@ -489,10 +489,10 @@ impl ProxySupervisor {
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let is_down = matches!(self.state, State::Stopped | State::Failed);
         let awaits_start = is_down && self.should_run() && self.order.is_none();
-        let start = if awaits_start { self.standing.start_at() } else { None };
+        let start = if awaits_start { self.history.start_at() } else { None };
 
         let expiry = self.failures.front().copied();
-        let all = [start, self.standing_ends_at(), expiry, self.waits_until, self.stop_review_at()];
+        let all = [start, self.history_ends_at(), expiry, self.waits_until, self.stop_review_at()];
         all.into_iter().flatten().chain(self.hang_review_at).min()
     }
 

@@ -12,16 +12,16 @@ use crate::health::proxy_checks::{LONGEST_REFUSAL, LONGEST_RESTART};
 use crate::monitoring::status::faults::ProxyChange;
 use crate::node::event::UnitJob;
 
-use super::standing::{Standing, Stop};
+use super::history::{History, Stop};
 use super::{ProxySupervisor, REVIEW_INTERVAL, State};
 
 impl ProxySupervisor {
     pub(crate) fn is_stopped_by_operator(&self) -> bool {
-        matches!(self.standing, Standing::Stopped(_))
+        matches!(self.history, History::Stopped(_))
     }
 
     pub(super) fn is_restarted_by_operator(&self) -> bool {
-        matches!(self.standing, Standing::Restarting { .. } | Standing::RestartOverdue)
+        matches!(self.history, History::Restarting { .. } | History::RestartOverdue)
     }
 
     pub(super) fn has_operator_job(&self) -> bool {
@@ -29,7 +29,7 @@ impl ProxySupervisor {
     }
 
     pub(crate) fn is_restart_overdue(&self) -> bool {
-        self.standing == Standing::RestartOverdue
+        self.history == History::RestartOverdue
     }
 
     /// How long a restart may take. A proxy that runs only on the holder gets longer,
@@ -43,8 +43,7 @@ impl ProxySupervisor {
 
     /// This host has clients, so a restart that is under way gets less time.
     pub(crate) fn hurry_restart(&mut self, now: Instant) {
-        if let (Standing::Restarting { due_at }, Run::Always) =
-            (&mut self.standing, self.config.run)
+        if let (History::Restarting { due_at }, Run::Always) = (&mut self.history, self.config.run)
         {
             *due_at = (now + LONGEST_REFUSAL).min(*due_at);
         }
@@ -57,14 +56,13 @@ impl ProxySupervisor {
         }
 
         if job == UnitJob::Stop {
-            self.standing =
-                Standing::Stopped(Stop { at: now, unserved_since: None, review_at: now });
+            self.history = History::Stopped(Stop { at: now, unserved_since: None, review_at: now });
             return Some(ProxyChange::LeftStopped);
         }
 
         // A proxy that has failed must run before it counts again.
         if self.is_fit() {
-            self.standing = Standing::Restarting { due_at: now + self.longest_restart() };
+            self.history = History::Restarting { due_at: now + self.longest_restart() };
         }
         None
     }
@@ -76,26 +74,26 @@ impl ProxySupervisor {
         if (self.is_restarted_by_operator() && has_result)
             || (self.is_stopped_by_operator() && was_started)
         {
-            self.standing = Standing::GOOD;
+            self.history = History::GOOD;
         }
     }
 
     /// An operator ran `vipctl cleanup` at this time.
     pub(super) fn forget_stop(&mut self, cleaned: Instant) {
-        if matches!(self.standing, Standing::Stopped(stop) if stop.at <= cleaned) {
-            self.standing = Standing::GOOD;
+        if matches!(self.history, History::Stopped(stop) if stop.at <= cleaned) {
+            self.history = History::GOOD;
         }
     }
 
     /// The unit stays stopped when its group gets new settings.
     pub(super) fn inherit_stop(&mut self, old: &Self) {
         if old.is_stopped_by_operator() && old.config.what == self.config.what {
-            self.standing = old.standing;
+            self.history = old.history;
         }
     }
 
     pub(crate) fn stop_review_at(&self) -> Option<Instant> {
-        let Standing::Stopped(stop) = self.standing else { return None };
+        let History::Stopped(stop) = self.history else { return None };
         (self.config.run == Run::Always).then_some(stop.review_at)
     }
 
@@ -110,7 +108,7 @@ impl ProxySupervisor {
         wait: Duration,
         rise_time: Duration,
     ) -> bool {
-        let Standing::Stopped(stop) = &mut self.standing else { return false };
+        let History::Stopped(stop) = &mut self.history else { return false };
         stop.review_at = now + REVIEW_INTERVAL;
         if !is_needed || self.left_alone {
             stop.unserved_since = None;
@@ -126,7 +124,7 @@ impl ProxySupervisor {
         };
         let is_over = now >= *stop.unserved_since.get_or_insert(now) + wait;
         if is_over {
-            self.standing = Standing::GOOD;
+            self.history = History::GOOD;
         }
         is_over
     }

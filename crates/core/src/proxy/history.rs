@@ -15,7 +15,7 @@ const RESTART_GAPS: Backoff = Backoff::new(RESTART_GAP, Duration::from_secs(10))
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum History {
     /// Nothing speaks against this host. A proxy that has crashed is restarted in place, at once or
     /// at `start_at`.
     Good { start_at: Option<Instant> },
@@ -39,7 +39,7 @@ pub(super) struct Stop {
     pub(super) review_at: Instant,
 }
 
-impl Standing {
+impl History {
     pub(super) const GOOD: Self = Self::Good { start_at: None };
 
     pub(super) fn penalty(self) -> u8 {
@@ -73,14 +73,14 @@ impl Standing {
         }
     }
 
-    /// The standing after a failure that makes the host unfit. The first pause is short, because no
+    /// The entry after a failure that makes the host unfit. The first pause is short, because no
     /// other host may be able to serve.
     pub(super) fn after_failure(self, now: Instant, did_not_start: bool) -> Self {
         let gap = RESTART_GAPS.after(self.gap().unwrap_or_default());
         Self::Failed { at: now, gap, did_not_start }
     }
 
-    /// The standing when a new process runs.
+    /// The entry when a new process runs.
     pub(super) fn after_start(self, now: Instant) -> Self {
         self.gap().map_or(Self::GOOD, |gap| Self::OnTrial { until: now + STABLE_AFTER, gap })
     }
