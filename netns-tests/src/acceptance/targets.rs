@@ -11,6 +11,8 @@ use super::step::Step;
 const LOSS: [Step; 2] = [Step::PowerLoss, Step::NetworkCut];
 /// Only a check notices these faults.
 const UNHEALTHY: [Step; 2] = [Step::ProxyHangs, Step::DatabasesCut];
+/// A holder that is cut off from the databases waits for HAProxy's own checks, and at least 5 s.
+const CUT_OFF_MS: u64 = 8000;
 /// This work must cut no connection.
 const HARMLESS: [Step; 4] =
     [Step::ProxyReload, Step::ManagerReload, Step::NewAddress, Step::ManagerRestart];
@@ -82,11 +84,12 @@ impl Report {
             self.of(Manager::Vipd, &HARMLESS).chain(self.of(Manager::FastVipd, &HARMLESS));
         let cuts = harmless.map(|m| m.cuts).sum();
         let fixed = [
+            worst("write gap: hung proxy", &[Step::ProxyHangs], |m| m.write, 2000),
             worst(
-                "write gap: hung proxy, or cut off from the databases",
-                &UNHEALTHY,
+                "write gap: cut off from the databases",
+                &[Step::DatabasesCut],
                 |m| m.write,
-                2000,
+                CUT_OFF_MS,
             ),
             worst(
                 "waiting client told after these two, beyond the write gap",
@@ -100,7 +103,7 @@ impl Report {
                 "lock free after a cut from the databases",
                 &[Step::DatabasesCut],
                 |m| m.lock,
-                1000,
+                CUT_OFF_MS,
             ),
             Target::none(
                 "connections cut by a reload of HAProxy or vipd, or a restart of vipd",
