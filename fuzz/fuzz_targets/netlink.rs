@@ -4,7 +4,8 @@
 use libfuzzer_sys::fuzz_target;
 use vipd_linux::net::conntrack::read_redirected;
 use vipd_linux::net::nftables::Reply;
-use vipd_linux::net::sockdiag::{SocketId, proxy};
+use vipd_linux::net::sockdiag::{SocketId, new_clients, proxy};
+use vipd_linux::net::unix_sessions;
 
 const POSTROUTING: u32 = 4;
 
@@ -13,6 +14,8 @@ fuzz_target!(|bytes: &[u8]| {
         socket.waiting_client();
     }
     proxy::read_connection(bytes, proxy::read_listener(bytes).as_slice());
+    new_clients::read_ended(bytes);
+    unix_sessions::count(&String::from_utf8_lossy(bytes), "admin.sock");
     read_redirected(bytes);
     let reply = Reply(bytes);
     reply.generation();

@@ -26,7 +26,6 @@ pub mod model {
     pub use crate::monitoring::status::faults;
     pub use crate::monitoring::status::moves;
     pub use crate::node::event;
-    pub use crate::node::event::activity;
     pub use crate::node::event::decisions;
     pub use crate::node::event::drain;
     pub use crate::node::event::fencing;
@@ -34,6 +33,9 @@ pub mod model {
     pub use crate::node::event::notice;
     pub use crate::node::event::reach;
     pub use crate::node::event::routing;
+
+    /// What the kernel knows about the connections of a proxy.
+    pub use crate::health::progress as activity;
 }
 
 pub mod network {

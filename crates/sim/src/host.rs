@@ -296,7 +296,6 @@ impl Host {
             Action::FindLocalClients(group, _) => {
                 return Some(Event::Drain(DrainEvent::LocalUse(group, self.drain.local_use)));
             }
-            Action::LookAtClients(group, _) => return Some(Event::ClientsServed(group, false)),
             Action::SaveVote { list, vote } => {
                 if !daemon.config().voters().map(|voter| voter.name).eq(&self.stored.numbers) {
                     self.stored.numbers = voter_names(daemon.config());

@@ -57,8 +57,7 @@ pub fn check_result(name: &str, began: Instant, is_ok: bool) -> Event<'static> {
         passed,
         verdict: passed,
         found,
-        silent_since: None,
-        sign: None,
+        ..CheckResult::default()
     })
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::health::progress::Sign;
+use vipd_core::health::progress::{Clues, Sign};
 use vipd_core::health::runs::{CheckRun, CheckRuns, RunOutcome};
 use vipd_core::node::event::{Action, Event, ProxyEvent, ProxyOrder, Task, UnitJob};
 use vipd_formats::config::{Check, Probe};
@@ -40,6 +40,8 @@ pub struct Machine {
     pub failed_start_at: Option<Instant>,
     pub is_stopped_by_hand: bool,
     pub has_no_server: bool,
+    /// What the checks with these names find while the proxy runs, and whether they then pass.
+    pub clues: BTreeMap<String, (bool, Clues)>,
     /// The names of the checks whose subject is broken.
     pub broken: BTreeSet<String>,
     tasks: BTreeMap<String, CheckTask>,
@@ -120,10 +122,6 @@ impl World {
         match action {
             Action::Proxy(_, order) => self.order_unit(host, *order),
             Action::RunChecksNow(names) => names.iter().for_each(|name| self.run_now(host, name)),
-            Action::LookAtClients(group, _) => {
-                let answer = Event::ClientsServed(*group, self.serves_clients(host));
-                self.later(host, MS, Arrival::Event(answer));
-            }
             Action::Kernel(Task::Disconnect { .. }) => {
                 self.cut_clients_of(host);
                 return false;
@@ -365,9 +363,14 @@ impl World {
         }
 
         let sign = self.sign(host, name, reply);
-        let passed = Some(reply == Reply::Good || sign == Some(Sign::Full));
+        let usual =
+            (reply == Reply::Good || sign == Some(Sign::Full), Clues { sign, ..Clues::default() });
+        let given = self.machine(host).clues.get(name).filter(|_| reply == Reply::Good);
+        let (passed, clues) = given.cloned().unwrap_or(usual);
+
+        let passed = Some(passed);
         let found = format!("{reply:?}").into();
-        self.end_run(host, name, &CheckRun { began, took: now.since(began), passed, found, sign });
+        self.end_run(host, name, &CheckRun { began, took: now.since(began), passed, found, clues });
     }
 
     /// What a run shows about the proxy. Checks with `restart-proxy` stand for those that cannot see it.

@@ -90,7 +90,7 @@ fn describe(node: Option<&Node>, action: &Action) -> Option<String> {
         | Action::ListenForTestFrames
         | Action::FindLocalClients(..)
         | Action::CountConnections(_)
-        | Action::LookAtClients(..) => {
+        | Action::AwaitClient(..) => {
             format!("{action:?}")
         }
         Action::ListPorts => "list-ports".to_owned(),

@@ -28,15 +28,25 @@ fn overload(label: &str, count: usize) -> Result {
         Ok(site.machines.iter().all(is_explained))
     })?;
 
-    // This outlasts the pause of a holder that serves nobody.
-    let changes = site.changes();
-    let end = Stamp::now() + 12 * SECOND;
-    while Stamp::now() < end {
-        assert!(clients.iter().all(|stream| request(stream, TIMEOUT).is_ok()));
-        pause(SECOND);
-    }
-    assert_eq!((clients.len(), site.changes()), (LIMIT, changes));
     assert!(!site.machines[0].sh("vipctl status || true").contains("firewall"));
+
+    // The address moves once more when that pause is over, and the next one is twice as long.
+    let first = site.holder();
+    let mut keep_full = || {
+        clients.retain(|stream| request(stream, SECOND).is_ok());
+        clients.extend((clients.len()..LIMIT).map_while(|_| site.connect().ok()));
+        pause(SECOND / 5);
+    };
+    wait_until("the next try", TIMEOUT, || {
+        keep_full();
+        Ok(site.holder().is_some_and(|holder| Some(holder) != first))
+    })?;
+    let second = site.holder();
+    let end = Stamp::now() + 15 * SECOND;
+    while Stamp::now() < end {
+        keep_full();
+        assert_eq!(site.holder(), second);
+    }
 
     let old = site.holder().expect("a holder");
     site.machines[old].sh("systemctl kill -s STOP haproxy");
@@ -47,12 +57,12 @@ fn overload(label: &str, count: usize) -> Result {
 }
 
 #[test]
-fn a_full_proxy_keeps_the_address_of_a_pair_until_it_serves_nobody() -> Result {
+fn an_overload_moves_the_address_of_a_pair_more_and_more_rarely() -> Result {
     overload("full2", 2)
 }
 
 #[test]
-fn a_full_proxy_keeps_a_lease_until_it_serves_nobody() -> Result {
+fn an_overload_moves_a_lease_more_and_more_rarely() -> Result {
     overload("full3", 3)
 }
 

@@ -83,7 +83,7 @@ fn an_address_that_refuses_clients_is_not_ok() -> Result {
 }
 
 #[test]
-fn a_port_that_returns_on_a_backup_moves_nothing() -> Result {
+fn a_port_that_all_hosts_give_up_moves_nothing_until_it_returns_on_a_backup() -> Result {
     let site = Site::with("returns", 2, &nginx(&["80", "81"]), "")?;
     let (changes, holder) = (site.changes(), site.holder().expect("a holder"));
     let (holder, backup) = (&site.machines[holder], &site.machines[1 - holder]);
@@ -99,13 +99,27 @@ fn a_port_that_returns_on_a_backup_moves_nothing() -> Result {
     );
     assert!(!said.contains("ERROR"), "{said}");
     holder.sh("vipctl wait");
+    wait_for_status(holder, "SOME CLIENTS ARE REFUSED: nginx.service does not listen on port 80")?;
+    assert_eq!(site.changes(), changes);
 
     backup.sh(&edit("s/listen 81;/listen 80; listen 81;/"));
-    wait_for_status(holder, "TCP port 80 can be reached")?;
-    assert_eq!(site.changes(), changes);
+    site.wait_for_connection()?;
 
     holder.sh("sed 's/^port = 80/port = 81/' /etc/vipd/vipd.toml >new; vipctl apply --yes new");
     assert!(printed(holder, "vipctl doctor").contains("nothing listens on its test-port 80"));
+    Ok(())
+}
+
+#[test]
+fn init_watches_https_unless_clients_of_the_address_cannot_reach_it() -> Result {
+    let site = Site::with("https", 2, &nginx(&["80", "443"]), "")?;
+    let machine = &site.machines[0];
+    assert!(machine.sh("cat /etc/vipd/vipd.toml").contains("\nport = 443\n"));
+
+    site.machines[1].sh("systemctl stop vipd");
+    machine.sh(&nginx(&["80", "127.0.0.1:443"]));
+    let said = init_again(machine, "");
+    assert!(said.contains("It watches port 80."), "{said}");
     Ok(())
 }
 

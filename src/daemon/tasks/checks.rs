@@ -10,15 +10,16 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use vipd_core::health::check::CheckResult;
-use vipd_core::health::progress::Watched;
+use vipd_core::health::progress::{Grace, Watched};
 use vipd_core::health::runs::{CheckRun, CheckRuns, RunOutcome};
 use vipd_core::monitoring::status::{CheckStatus, Status};
 use vipd_core::node::event::Event;
 use vipd_formats::config::{self, Config, Effect};
 use vipd_formats::types::Instant;
 use vipd_linux::check::{ProbeError, Prober};
+use vipd_linux::proxy::unit::has_run_for;
 use vipd_linux::system::systemd_job::Boot;
 use vipd_linux::system::{clock, random};
 
@@ -179,9 +180,18 @@ fn empty_result(check: &config::Check, began: Instant) -> Option<CheckResult> {
         passed: None,
         verdict: None,
         found: Box::default(),
-        silent_since: None,
-        sign: None,
+        ..CheckResult::default()
     })
+}
+
+/// Whether the proxy's unit has run without a break since the check last passed, unless systemd is too
+/// busy to deny that.
+async fn is_same_proxy(unit: Option<&str>, passed_at: Instant) -> bool {
+    const LIMIT: Duration = Duration::from_millis(200);
+
+    let Some(unit) = unit else { return false };
+    let answer = timeout(LIMIT, has_run_for(unit, clock::now().since(passed_at))).await;
+    !matches!(answer, Ok(Ok(false)))
 }
 
 async fn run(
@@ -194,9 +204,12 @@ async fn run(
     let mut runs = CheckRuns::new(&check);
     let mut is_first = true;
     let mut draw = random::word();
+    let mut unit = None;
+    let mut passed_at = clock::now();
     loop {
         if let Some(watched) = lock(&shared.watched).take() {
             prober.watch(&watched);
+            unit = watched.unit;
         }
 
         runs.begin(shared.run_now_requested.swap(false, Ordering::Relaxed));
@@ -217,7 +230,14 @@ async fn run(
         }
         is_first = false;
 
-        let run = CheckRun { began, took, passed, found: found.into(), sign: prober.sign() };
+        let mut clues = prober.clues();
+        if passed == Some(true) {
+            passed_at = began;
+        } else if clues.grace == Some(Grace::Reload) {
+            let may_reopen = !runs.has_failed() && is_same_proxy(unit.as_deref(), passed_at).await;
+            clues.grace.take_if(|_| !may_reopen);
+        }
+        let run = CheckRun { began, took, passed, found: found.into(), clues };
 
         let outcome = runs.end(&run, *lock(&shared.patience));
         match outcome {

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::node::event::activity::serves_some;
-use vipd_core::node::event::{Event, ProbeEvent};
+use tokio::task::spawn_blocking;
+use vipd_core::node::event::{CLIENT_WATCH_TIME, Event, ProbeEvent};
 use vipd_formats::config::{Config, Proxy};
 use vipd_formats::types::{GroupId, IfIndex};
 use vipd_linux::check::gateway;
+use vipd_linux::net::sockdiag::new_clients::NewClients;
 use vipd_linux::net::{netlink, sockdiag};
 use vipd_linux::system::cgroup::Cgroup;
 use vipd_linux::system::clock;
@@ -44,7 +45,7 @@ pub(crate) async fn follow_proxy_ports(shared: Arc<Shared>) {
     loop {
         let config = shared.config();
         if config.groups.iter().any(|group| config.probes(group) && config.watches(group)) {
-            let listed = tokio::task::spawn_blocking(move || proxy_ports(&config)).await;
+            let listed = spawn_blocking(move || proxy_ports(&config)).await;
             if let Ok(Ok(ports)) = listed {
                 shared.inbox.report(Event::ClientProbe(ProbeEvent::ProxyPorts(ports))).await;
             }
@@ -80,13 +81,30 @@ fn proxy_ports(config: &Config) -> io::Result<BTreeMap<String, Vec<u16>>> {
     Ok(all)
 }
 
-/// Tells the core whether this host serves some clients of a group. Of very many connections, those
-/// that can be listed in a moment are enough.
-pub(crate) fn look_at_clients(group: GroupId, addresses: Vec<IpAddr>, inbox: &Inbox) {
-    tell(inbox, move || {
-        let sample = sockdiag::activity(&addresses, Duration::from_millis(200)).unwrap_or_default();
-        Ok(Event::ClientsServed(group, serves_some(&sample)))
+/// Tells the core if another machine opens a connection to an address of a group.
+pub(crate) fn await_client(group: GroupId, address: SocketAddr, inbox: &Inbox) {
+    let inbox = inbox.clone();
+    tokio::spawn(async move {
+        // Without an answer, the core believes the backups.
+        if gets_client(address).await.unwrap_or(false) {
+            inbox.report(Event::ClientProbe(ProbeEvent::NewClient(group, address.ip()))).await;
+        }
     });
+}
+
+async fn gets_client(address: SocketAddr) -> io::Result<bool> {
+    const INTERVAL: Duration = Duration::from_millis(250);
+
+    let until = clock::now() + CLIENT_WATCH_TIME;
+    let mut watch = spawn_blocking(move || NewClients::watch(address)).await??;
+    while clock::now() < until {
+        tokio::time::sleep(INTERVAL).await;
+
+        let poll = move || watch.has_any().map(|has_any| (!has_any).then_some(watch));
+        let Some(still_waiting) = spawn_blocking(poll).await?? else { return Ok(true) };
+        watch = still_waiting;
+    }
+    Ok(false)
 }
 
 /// Sends the core what `read` finds. If that fails, the core asks again.
@@ -95,7 +113,7 @@ pub(super) fn tell(
     read: impl FnOnce() -> io::Result<Event<'static>> + Send + 'static,
 ) {
     let inbox = inbox.clone();
-    tokio::task::spawn_blocking(move || {
+    spawn_blocking(move || {
         if let Ok(event) = read() {
             inbox.send_blocking(Input::Event(event));
         }

@@ -22,7 +22,7 @@ use crate::daemon::state::files::NodeFiles;
 
 use super::checks::Checks;
 use super::fencing::Fencing;
-use super::lookups::{list_neighbours, list_ports, look_at_clients};
+use super::lookups::{await_client, list_neighbours, list_ports};
 use super::monitoring::Monitoring;
 use super::reach::Reach;
 use super::shared::Shared;
@@ -119,7 +119,7 @@ impl Work {
             Action::FindLocalClients(group, addresses) => {
                 drains::find_local_clients(group, addresses, inbox);
             }
-            Action::LookAtClients(group, addresses) => look_at_clients(group, addresses, inbox),
+            Action::AwaitClient(group, address) => await_client(group, address, inbox),
             Action::SaveRecord { .. } | Action::SaveLoan(_) => files.membership.save(action, inbox),
             Action::SaveDecisions(all) => drop(files.decisions.save(all)),
             Action::SaveSafety { leased, .. } => files.history.save_leased(leased),

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use vipd_formats::config::{Config, Sessions, Subject};
 use vipd_formats::types::{FilePlace, GroupId, Instant, VoterIx};
-use vipd_formats::wire::peer::health::CheckHealth;
 
-use crate::health::peers::PeerHealth;
+use crate::health::peers::{PeerHealth, Report};
 use crate::node::event::Action;
 use crate::node::host::Host;
 
@@ -97,9 +96,8 @@ impl StaleSessions {
 fn is_cut_off(host: &Host, peer_health: &PeerHealth, now: Instant, node: VoterIx) -> bool {
     let Some(lease) = host.lease() else { return false };
     let serves = |place| lease.holder(now, place).is_some_and(|(holder, _)| holder == node);
-    let failing = |(name, check, _): (&str, &CheckHealth, Instant)| {
-        check.verdict == Some(false) && needs_databases(host.config(), name)
-    };
+    let failing =
+        |(name, check): (&str, Report<'_>)| check.fails() && needs_databases(host.config(), name);
     !FilePlace::all().zip(host.order()).any(|(place, _)| serves(place))
         && peer_health.checks(now, node).any(failing)
 }

@@ -14,19 +14,15 @@ use vipd_formats::wire::peer::intent::{CheckSet, Turn};
 use super::check::{CheckResult, CheckState, Health};
 use super::progress::Sign;
 
-/// The pause of a holder that still serves some clients.
-const SERVING_PAUSE: Duration = Duration::from_mins(10);
-/// The pauses of one that serves none.
-const PAUSES: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_mins(1));
+/// An overload that fails a check moves the address this often.
+const LONGEST_PAUSE: Duration = Duration::from_mins(1);
+const PAUSES: Backoff = Backoff::new(Duration::from_secs(10), LONGEST_PAUSE);
 /// A failure belongs to a move if it is at most this much older. An overloaded proxy passes now and then.
 const RECENT: Duration = Duration::from_mins(1);
 /// How long a proxy may need to get rid of its load.
 const UNLOADING_TIME: Duration = Duration::from_secs(10);
 /// A script may also be a switch for operators, who must not be taken for load.
 const SCRIPT_UNLOADING_TIME: Duration = Duration::from_millis(500);
-/// How often a holder looks at its connections during a pause, and how long a good result counts.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-const SERVED_LIFETIME: Duration = Duration::from_secs(5);
 
 /// What this host remembers of its last time as the holder.
 #[derive(Clone, Copy, Debug, Default)]
@@ -41,16 +37,6 @@ enum Memory {
     Left { turn: Turn, since: Instant, expires_at: Instant },
 }
 
-/// What a holder knows about its clients while a failure has followed the address to it.
-#[derive(Clone, Copy, Debug)]
-struct Clients {
-    /// When some were last seen being served, unless later looks have found none for a while. Before
-    /// the first look, that is assumed.
-    served_at: Option<Instant>,
-    has_looked: bool,
-    look_at: Instant,
-}
-
 /// A holder neither hands over to some nodes for its health, nor restarts its proxy for a check.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pause {
@@ -59,14 +45,13 @@ pub(crate) struct Pause {
     pub(crate) since: Instant,
     /// It counts from the takeover.
     pub(crate) length: Duration,
+    until: Instant,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Brake {
     memory: Memory,
-    clients: Option<Clients>,
     pause: Option<Pause>,
-    last_served: Instant,
 }
 
 impl Brake {
@@ -89,28 +74,20 @@ impl Brake {
             self.memory =
                 Memory::Failing { turn: Turn { checks, moves: moves.saturating_add(1) }, at: now };
         }
-        if nodes == Voters::NONE || now >= taken + SERVING_PAUSE {
-            return self.release();
-        }
 
-        let assumed = Clients { served_at: Some(now), has_looked: false, look_at: now };
-        let served_at = self.clients.get_or_insert(assumed).served_at;
-        let length = if served_at.is_some() {
-            SERVING_PAUSE
-        } else {
-            // The first moves gave each of these nodes its turn.
-            let earlier = usize::from(moves).saturating_sub(nodes.count());
-            PAUSES.nth(earlier.try_into().unwrap_or(u32::MAX))
-        };
+        // The first moves gave each of these nodes its turn.
+        let earlier_pauses = usize::from(moves).saturating_sub(nodes.count());
+        let length = PAUSES.nth(earlier_pauses.try_into().unwrap_or(u32::MAX));
 
         let since = self.pause.map_or(now, |pause| pause.since);
-        self.pause = if now < taken + length { Some(Pause { nodes, since, length }) } else { None };
+        let until = taken + length;
+        let is_paused = nodes != Voters::NONE && now < until;
+        self.pause = is_paused.then_some(Pause { nodes, since, length, until });
     }
 
     /// Nothing must wait for this brake now.
     pub(crate) fn release(&mut self) {
         self.pause = None;
-        self.clients = None;
     }
 
     /// Updates the brake of a host that does not hold the group. `goes_on`: the holder pauses.
@@ -118,7 +95,7 @@ impl Brake {
     pub(crate) fn rest(&mut self, now: Instant, health: &Health, goes_on: bool) -> Vec<Box<str>> {
         self.release();
 
-        let renewed = now + SERVING_PAUSE + RECENT;
+        let renewed = now + LONGEST_PAUSE + RECENT;
         match &mut self.memory {
             &mut Memory::Failing { turn, at } if now < at + RECENT => {
                 self.memory = Memory::Unloading { turn, until: now + health.unloading_time() };
@@ -160,37 +137,12 @@ impl Brake {
         self.pause
     }
 
-    /// When a look last found clients being served, although a check failed.
-    pub(crate) fn last_served(&self) -> Instant {
-        self.last_served
-    }
-
-    /// When the brake needs an update. The looks of a holder also end its pause in time.
+    /// When the brake needs an update.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         if let Memory::Unloading { until, .. } = self.memory {
             return Some(until);
         }
-        Some(self.clients?.look_at)
-    }
-
-    /// Whether the holder is to look at its connections now. Schedules the next look.
-    pub(crate) fn take_look(&mut self, now: Instant) -> bool {
-        let Some(clients) = self.clients.as_mut().filter(|clients| now >= clients.look_at) else {
-            return false;
-        };
-        clients.look_at = now + LOOK_INTERVAL;
-        true
-    }
-
-    pub(crate) fn record_look(&mut self, now: Instant, serves_some: bool) {
-        let Some(clients) = &mut self.clients else { return };
-        if serves_some {
-            clients.served_at = Some(now);
-            self.last_served = now;
-        } else {
-            clients.served_at.take_if(|at| !clients.has_looked || now >= *at + SERVED_LIFETIME);
-        }
-        clients.has_looked = true;
+        Some(self.pause?.until)
     }
 }
 
@@ -208,9 +160,14 @@ impl CheckState {
 }
 
 impl Health {
-    /// Whether a check fails that clients can cause, and for which this host cannot serve.
+    /// Whether a check shows or suggests that the proxy has too many clients. One that fails on every
+    /// host, and gets an answer, has another cause.
     pub(crate) fn may_be_overloaded(&self) -> bool {
-        self.failing_under_load().any(|(_, check)| check.effect == Effect::Disqualify)
+        let suggests_it = |(_, check): (usize, &CheckState)| {
+            check.effect == Effect::Disqualify && (check.is_silent || check.passes_elsewhere)
+        };
+        self.checks.iter().any(CheckState::lets_clients_wait)
+            || self.failing_under_load().any(suggests_it)
     }
 
     /// The checks with the places by which hosts compare them. Those that only some hosts have come last,
@@ -235,11 +192,14 @@ impl Health {
     /// The checks that are like one for which the group would move. Of several checks of a proxy,
     /// chance decides which one fails first.
     fn like_deciding_failures(&self) -> CheckSet {
-        if self.failing().any(|check| !check.depends_on_load()) {
+        let is_shared = |check: &CheckState| {
+            check.built_in().is_empty() && check.config.nodes.is_empty() && !check.passes_elsewhere
+        };
+        if self.failing().any(|check| !check.depends_on_load() && !is_shared(check)) {
             return CheckSet::default();
         }
 
-        let is_unfit = self.may_be_overloaded();
+        let is_unfit = self.failing_under_load().any(|(_, k)| k.effect == Effect::Disqualify);
         let decides = |check: &CheckState| (check.effect == Effect::Disqualify) == is_unfit;
 
         let mut found = CheckSet::default();
@@ -279,8 +239,7 @@ mod tests {
             passed: Some(false),
             verdict: Some(false),
             found: "no answer".into(),
-            silent_since: None,
-            sign: None,
+            ..CheckResult::default()
         };
         health.record(at(1), &result);
         health

@@ -14,11 +14,12 @@ pub use super::runs::Debounce;
 
 /// Hosts notice the end of a shared failure at least this far apart.
 const MIN_RECOVERY_SPREAD: Duration = Duration::from_secs(1);
-/// The same for the servers behind the proxies. Each proxy checks them by itself, usually every 3 s.
-const SERVERS_RECOVERY_SPREAD: Duration = Duration::from_secs(5);
+/// The proxies notice a change of their servers up to this far apart. Each checks them by itself,
+/// usually every 3 s.
+pub(crate) const SERVERS_SPREAD: Duration = Duration::from_secs(5);
 /// How long peers need to report that a check fails there too. Only then is a proxy restarted
 /// because the check passes on another host.
-const PEER_REPORT_TIME: Duration = Duration::from_millis(500);
+pub(super) const PEER_REPORT_TIME: Duration = Duration::from_millis(500);
 /// How long a check must have failed on a backup before its proxy is restarted, if the check passes
 /// on no host.
 const BACKUP_RESTART_DELAY: Duration = Duration::from_secs(10);
@@ -27,7 +28,7 @@ const BACKUP_RESTART_DELAY: Duration = Duration::from_secs(10);
 const LONGEST_EXCUSE: Duration = Duration::from_secs(10);
 
 /// The result of a run, and the verdict that follows.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct CheckResult {
     /// The name of the check.
     pub name: Box<str>,
@@ -45,6 +46,9 @@ pub struct CheckResult {
     /// What the check shows about the proxy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sign: Option<Sign>,
+    /// The backends of HAProxy that have no server up.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_backends: Vec<String>,
 }
 
 /// A group's view of one check on this host.
@@ -61,14 +65,16 @@ pub(crate) struct CheckState {
     pub(crate) found: Box<str>,
     pub(crate) sign: Option<Sign>,
     pub(crate) sign_since: Instant,
+    pub(crate) lost_backends: Vec<String>,
+    pub(crate) lost_backends_since: Instant,
+    /// The latest runs have got no answer.
+    pub(super) is_silent: bool,
     /// Since when the check has found a server up on another node.
     pub(super) server_elsewhere_since: Option<Instant>,
     /// See [`Health::lacks_servers_since`].
     pub(super) lacks_servers: bool,
     /// It fails for a port that has gone from every host, and only warns. See [`Health::review_ports`].
     pub(crate) is_outdated: bool,
-    /// Another host has found the same, and the check has not passed here since.
-    pub(super) is_port_given_up: bool,
     /// What the check has to do with the proxy of the group.
     pub(super) tie: ProxyTie,
     pub(super) ran: bool,
@@ -204,10 +210,12 @@ fn unknown(now: Instant, check: &config::Check) -> CheckState {
         found: Box::default(),
         sign: None,
         sign_since: now,
+        lost_backends: Vec::new(),
+        lost_backends_since: now,
+        is_silent: false,
         server_elsewhere_since: None,
         lacks_servers: false,
         is_outdated: false,
-        is_port_given_up: false,
         tie: ProxyTie::default(),
         ran: false,
         awaits_restart: false,
@@ -237,6 +245,8 @@ pub(crate) struct Health {
     recheck: Option<Recheck>,
     /// When this host last had no network, as a holder.
     interruption: Option<Range<Instant>>,
+    /// Clients would fare better on this backup than on the holder, although something is wrong here, too.
+    pub(crate) is_holder_worse: bool,
 }
 
 /// A repeated run of the checks, because the holder is less healthy than this host. This host's
@@ -337,7 +347,7 @@ impl Health {
     }
 
     /// The checks that can cause a penalty.
-    fn ranking(&self) -> impl Iterator<Item = &CheckState> {
+    pub(super) fn ranking(&self) -> impl Iterator<Item = &CheckState> {
         self.checks.iter().filter(|k| !matches!(k.effect, Effect::Warn | Effect::Role))
     }
 
@@ -348,7 +358,7 @@ impl Health {
         // A holder repeats a check when it hears that it passes here, but not a built-in one.
         let runs = if last.built_in().is_empty() { 1 } else { 2 };
         let is_of_servers = last.probe().subject() == Subject::Database { via_proxy: true };
-        let minimum = if is_of_servers { SERVERS_RECOVERY_SPREAD } else { MIN_RECOVERY_SPREAD };
+        let minimum = if is_of_servers { SERVERS_SPREAD } else { MIN_RECOVERY_SPREAD };
         (runs * last.config.interval).max(minimum)
     }
 
@@ -433,20 +443,28 @@ impl Health {
         {
             recheck.pending.retain(|name| *name != result.name);
         }
-        let (was_idle, started) = (check.is_idle(), check.since);
+
+        let was_idle = check.is_idle();
+        let started = check.since;
         if check.withholds(now, result) {
             return None;
         }
+
         let is_rising = check.verdict == Some(false)
             && result.verdict == Some(false)
             && result.passed == Some(true);
         // "The check fails" must not be followed by what a good run has found.
         if !is_rising {
             check.found.clone_from(&result.found);
+            check.is_silent = result.silent_since.is_some();
         }
         check.set_sign(now, result.sign);
+        if check.lost_backends != result.lost_backends {
+            check.lost_backends.clone_from(&result.lost_backends);
+            check.lost_backends_since = now;
+        }
+
         let first = !std::mem::replace(&mut check.ran, true) || was_idle;
-        check.is_port_given_up &= result.verdict != Some(true);
         if check.is_outdated {
             // If the reason is another one now, clients were served until then.
             check.down_since = result.silent_since.unwrap_or(now);
@@ -454,16 +472,19 @@ impl Health {
         if check.verdict == result.verdict && !first {
             return None;
         }
+
         // A restart may repair a check that has passed before. One that never passed counts at
         // once.
         check.awaits_restart = check.restarts_proxy()
             && (!first || check.tie.has_answered())
             && result.verdict == Some(false);
-        (check.verdict, check.since) = (result.verdict, now);
+        check.verdict = result.verdict;
+        check.since = now;
         check.down_since = if was_idle { started } else { check.failure_start(now, result.began) };
         if let Some(since) = result.silent_since {
             check.down_since = check.down_since.min(since.before(check.config.interval / 2));
         }
+
         check.excused_until = None;
         if let Some(interruption) = self.interruption.as_ref().filter(|_| !first) {
             check.excuse(interruption);
@@ -477,7 +498,7 @@ impl Health {
         self.interruption = Some(interruption);
     }
 
-    /// Counts the failures that have outlasted their excuse.
+    /// Ends the grace period of checks that failed while this host had no network.
     pub(crate) fn end_excuses(&mut self, now: Instant) {
         for check in &mut self.checks {
             check.excused_until.take_if(|until| now >= *until);
@@ -551,6 +572,7 @@ impl Health {
         self.recheck.as_ref().is_some_and(|c| c.pending.is_empty())
             && !self.ranking().any(is_hidden)
             && !self.may_lack_servers()
+            && (self.is_holder_worse || !self.waits_for_database())
     }
 }
 
@@ -580,8 +602,7 @@ mod tests {
             passed: None,
             verdict: None,
             found: "permission denied".into(),
-            silent_since: None,
-            sign: None,
+            ..CheckResult::default()
         };
         health.record(at(2), &result);
         assert_eq!((standing(&health), health.unknown_penalty()), (Sound, Rank::LAST_RESORT));
@@ -600,8 +621,7 @@ mod tests {
                 passed: Some(true),
                 verdict: Some(verdict),
                 found: "it answers".into(),
-                silent_since: None,
-                sign: None,
+                ..CheckResult::default()
             };
             health.record(at(3), &result);
             assert_eq!(&*health.checks()[0].found, shown);
@@ -640,10 +660,13 @@ mod tests {
         };
         let mut health = Health::new(at(0), &[check]);
         for (second, verdict) in (1..).zip(verdicts) {
-            let (name, began, found) = ("admin".into(), at(second), "no answer".into());
-            let (passed, verdict) = (Some(*verdict), Some(*verdict));
+            let name = "admin".into();
+            let began = at(second);
+            let found = "no answer".into();
+            let passed = Some(*verdict);
+            let verdict = Some(*verdict);
             let result =
-                CheckResult { name, began, passed, verdict, found, silent_since: None, sign: None };
+                CheckResult { name, began, passed, verdict, found, ..CheckResult::default() };
             health.record(at(second), &result);
         }
         health
@@ -689,7 +712,7 @@ mod tests {
             verdict: Some(false),
             found: "no answer".into(),
             silent_since: Some(at(10)),
-            sign: None,
+            ..CheckResult::default()
         };
         assert!(health.record(at(13), &result).unwrap().0.down_since < at(10));
     }

@@ -30,15 +30,19 @@ impl FlapDamping {
     pub(crate) fn update(&mut self, now: Instant, penalty: u8, pause: Duration) {
         let paused = self.pause(pause);
         if self.recovered.is_some_and(|at| now >= at + paused * PAUSES_UNTIL_FORGIVEN) {
-            (self.recovered, self.relapses, self.rounds) = (None, 0, 0);
+            self.recovered = None;
+            self.relapses = 0;
+            self.rounds = 0;
         }
         if penalty >= self.penalty {
             if penalty > self.penalty && self.recovered.take().is_some() {
                 self.relapses = (self.relapses + 1).min(MAX_DOUBLINGS);
             }
-            (self.penalty, self.recovers_at) = (penalty, None);
+            self.penalty = penalty;
+            self.recovers_at = None;
         } else if now >= *self.recovers_at.get_or_insert(now + paused) {
-            (self.penalty, self.recovers_at) = (penalty, None);
+            self.penalty = penalty;
+            self.recovers_at = None;
             self.recovered = Some(now);
         }
     }

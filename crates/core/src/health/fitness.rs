@@ -61,22 +61,22 @@ impl ClientLimits {
 
 #[derive(Debug, Default)]
 pub(crate) struct Fitness {
-    flap_damping: FlapDamping,
+    pub(crate) flap_damping: FlapDamping,
     pub(crate) brake: Brake,
     pub(crate) takeover: Takeover,
-    client_limits: ClientLimits,
+    pub(crate) client_limits: ClientLimits,
     /// The rank of the other node that holds the group.
-    holder_rank: Option<Rank>,
-    /// That node serves nobody. Without a holder, whether any other node is in that state.
-    pub(crate) is_holder_down: bool,
+    pub(crate) holder_rank: Option<Rank>,
     /// This host lacks a default route that another one has.
     pub(crate) lacks_route: bool,
     /// The length of the pause of this holder, once operators have been told of it.
-    reported_pause: Option<Duration>,
+    pub(crate) reported_pause: Option<Duration>,
     /// How long a lower penalty must last before it counts.
     recovery_delay: Duration,
-    unfit_since: Option<Instant>,
-    yield_at: Option<Instant>,
+    /// Since when this host cannot serve.
+    pub(crate) unfit_since: Option<Instant>,
+    /// When an unfit holder gives up next; at once if that is not scheduled.
+    pub(crate) yield_at: Option<Instant>,
     /// How often this host has taken the group since it became unfit.
     unfit_takeovers: u32,
     /// The hooks have been told that this host fails as the holder.
@@ -93,36 +93,11 @@ impl Fitness {
         self.recovery_delay = config.recovery_delay.unwrap_or(2 * slowest.unwrap_or_default());
     }
 
-    pub(crate) fn client_limits(&self) -> &ClientLimits {
-        &self.client_limits
-    }
-
-    pub(crate) fn set_client_limits(&mut self, limits: ClientLimits) {
-        self.client_limits = limits;
-    }
-
     pub(crate) fn is_unreachable(&self) -> bool {
         self.client_limits.fault.is_some()
     }
 
-    pub(crate) fn holder_rank(&self) -> Option<Rank> {
-        self.holder_rank
-    }
-
-    pub(crate) fn set_holder_rank(&mut self, rank: Option<Rank>) {
-        self.holder_rank = rank;
-    }
-
     // ---- failures and recoveries ----
-
-    pub(crate) fn flap_damping(&self) -> &FlapDamping {
-        &self.flap_damping
-    }
-
-    /// Since when this host cannot serve.
-    pub(crate) fn unfit_since(&self) -> Option<Instant> {
-        self.unfit_since
-    }
 
     /// Records the current penalty. `held_since` is `None` on a backup.
     pub(crate) fn update(
@@ -184,10 +159,6 @@ impl Fitness {
         self.brake = Brake::default();
     }
 
-    pub(crate) fn reported_pause(&self) -> Option<Duration> {
-        self.reported_pause
-    }
-
     /// The length of a new pause, once it has lasted so long that no untried host will take over.
     pub(crate) fn take_new_pause(
         &mut self,
@@ -206,11 +177,6 @@ impl Fitness {
     }
 
     // ---- an unfit holder ----
-
-    /// When an unfit holder gives up next; at once if that is not scheduled.
-    pub(crate) fn yield_at(&self) -> Option<Instant> {
-        self.yield_at
-    }
 
     /// Call this when this host takes the group although it is unfit.
     pub(crate) fn schedule_yield(&mut self, now: Instant) {

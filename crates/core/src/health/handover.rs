@@ -272,7 +272,8 @@ mod tests {
 
     #[test]
     fn an_unfit_holder_stays_beside_an_unfit_backup_unless_it_is_barred() {
-        let (unfit, backups) = (holder(Rank::UNFIT), [backup(1, Rank::UNFIT, 10)]);
+        let unfit = holder(Rank::UNFIT);
+        let backups = [backup(1, Rank::UNFIT, 10)];
         assert_eq!(decide(at(10), &unfit, &backups), Decision::Stay(StayReason::NobodyBetter));
 
         let barred = Holder { is_barred: true, ..unfit };

@@ -161,10 +161,12 @@ impl CheckState {
         }
         let is_over = wait.until.is_some_and(|until| now >= until);
         if is_over || tie.is_disproved || answers && result.verdict == Some(true) {
-            (tie.wait, tie.latest) = (None, None);
+            tie.wait = None;
+            tie.latest = None;
             return false;
         }
-        (self.ran, tie.latest) = (true, Some(result.clone()));
+        self.ran = true;
+        tie.latest = Some(result.clone());
         true
     }
 
@@ -173,7 +175,9 @@ impl CheckState {
         self.tie.phase = phase;
         let (limit, runs_now) = match phase {
             ProxyPhase::Absent { stopped_since } => {
-                (self.verdict, self.since, self.found) = (None, now, Box::default());
+                self.verdict = None;
+                self.since = now;
+                self.found = Box::default();
                 self.set_sign(now, None);
                 (None, stopped_since.is_some())
             }

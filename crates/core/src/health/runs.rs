@@ -1,13 +1,14 @@
 //! Turns the single runs of a check into verdicts. The daemon and the simulator only add the probes
 //! and the waiting.
 
+use std::ops::Range;
 use std::time::Duration;
 
-use vipd_formats::config;
+use vipd_formats::config::{self, SHORTEST_HANG};
 use vipd_formats::types::Instant;
 
-use super::check::CheckResult;
-use super::progress::Sign;
+use super::check::{CheckResult, SERVERS_SPREAD};
+use super::progress::{Clues, Grace, Sign};
 
 /// If a run ends this long after its time limit, this host has paused.
 const OVERRUN: Duration = Duration::from_millis(100);
@@ -27,7 +28,7 @@ pub struct CheckRun {
     /// The details, as text.
     pub found: Box<str>,
     /// What it has shown about the proxy.
-    pub sign: Option<Sign>,
+    pub clues: Clues,
 }
 
 /// What follows from a run.
@@ -47,9 +48,11 @@ pub struct CheckRuns {
     check: config::Check,
     debounce: Debounce,
     reported_reason: Box<str>,
-    reported_sign: Option<Sign>,
+    reported_clues: Clues,
     /// The last run that has found the proxy full or slow, while that still counts.
     last_full: Option<CheckRun>,
+    /// When the first and the last run began that the proxy has left waiting, until it answers one.
+    wait: Option<Range<Instant>>,
 }
 
 impl CheckRuns {
@@ -59,8 +62,9 @@ impl CheckRuns {
             check: check.clone(),
             debounce: Debounce::new(check.rise, check.fall),
             reported_reason: Box::default(),
-            reported_sign: None,
+            reported_clues: Clues::default(),
             last_full: None,
+            wait: None,
         }
     }
 
@@ -76,10 +80,17 @@ impl CheckRuns {
             return RunOutcome::Discarded;
         }
 
-        let is_news = if has_timed_out {
-            self.debounce.end_unanswered(run.began, patience)
-        } else {
-            self.debounce.end(run.passed)
+        let waited = self.follow_wait(run);
+        let time_to_fail = match run.clues.grace {
+            // The kernel has already watched the hang for that long.
+            _ if has_timed_out && run.clues.sign == Some(Sign::Hung) => Some(Duration::ZERO),
+            Some(Grace::Servers) => Some(SERVERS_SPREAD.saturating_sub(waited)),
+            Some(Grace::Reload) => Some(patience),
+            None => has_timed_out.then_some(patience),
+        };
+        let is_news = match time_to_fail {
+            Some(time) => self.debounce.end_unanswered(run.began, time),
+            None => self.debounce.end(run.passed),
         };
 
         // Operators need the current reason of a failure.
@@ -87,37 +98,62 @@ impl CheckRuns {
         let has_new_reason =
             verdict != Some(true) && run.passed == verdict && run.found != self.reported_reason;
 
-        self.remember_full(run);
-        let CheckRun { sign, found, .. } = self.last_full.as_ref().unwrap_or(run);
-        let has_new_sign = *sign != self.reported_sign
-            || (*sign == Some(Sign::Full) && *found != self.reported_reason);
-        if !is_news && !has_new_reason && !has_new_sign {
+        let mut shown = run.clone();
+        if run.clues.sign == Some(Sign::Waiting) && waited >= patience.max(SHORTEST_HANG) {
+            shown.clues.sign = Some(Sign::Slow);
+        }
+        let CheckRun { clues, found, .. } = self.remember_full(shown);
+        let has_new_clue = clues != self.reported_clues
+            || (clues.sign == Some(Sign::Full) && found != self.reported_reason);
+        if !is_news && !has_new_reason && !has_new_clue {
             return RunOutcome::Counted;
         }
 
-        let hung_since = (*sign == Some(Sign::Hung)).then(|| run.began.before(patience));
-        self.reported_reason.clone_from(found);
-        self.reported_sign = *sign;
+        let hung_since = (clues.sign == Some(Sign::Hung)).then(|| run.began.before(patience));
+        self.reported_reason.clone_from(&found);
+        self.reported_clues.clone_from(&clues);
         RunOutcome::Reported(CheckResult {
             name: self.check.name.as_str().into(),
             began: run.began,
             passed: run.passed,
             verdict,
-            found: found.clone(),
-            silent_since: self.debounce.silent_since().or(hung_since),
-            sign: *sign,
+            found,
+            silent_since: self.debounce.silent_since().into_iter().chain(hung_since).min(),
+            sign: clues.sign,
+            lost_backends: clues.lost_backends,
         })
     }
 
-    fn remember_full(&mut self, run: &CheckRun) {
-        if matches!(run.sign, Some(Sign::Full | Sign::Slow)) {
+    /// Returns for how long the proxy has left the runs waiting since it last answered one.
+    fn follow_wait(&mut self, run: &CheckRun) -> Duration {
+        if run.clues.sign == Some(Sign::Waiting) {
+            self.wait.get_or_insert(run.began..run.began).end = run.began;
+        } else if run.passed == Some(true) {
+            self.wait = None;
+        }
+        self.wait.as_ref().map_or(Duration::ZERO, |wait| wait.end.since(wait.start))
+    }
+
+    /// Returns the run to show, which is an earlier one while that counts.
+    fn remember_full(&mut self, run: CheckRun) -> CheckRun {
+        if matches!(run.clues.sign, Some(Sign::Full | Sign::Slow)) {
             self.last_full = Some(run.clone());
-        } else if matches!(run.sign, Some(Sign::Stalled | Sign::Hung | Sign::PortGone)) {
+        } else if matches!(run.clues.sign, Some(Sign::Stalled | Sign::Hung | Sign::PortGone)) {
             self.last_full = None;
         }
 
+        // A proxy that was slow for a moment must be well again before an alert is due.
         let passes = self.debounce.verdict() == Some(true);
-        self.last_full.take_if(|full| !passes || run.began >= full.began + FULL_FOR);
+        self.last_full.take_if(|full| {
+            let time = if full.clues.sign == Some(Sign::Full) { FULL_FOR } else { FULL_FOR / 2 };
+            !passes || run.began >= full.began + time
+        });
+        self.last_full.clone().unwrap_or(run)
+    }
+
+    /// Whether the runs so far have made the check fail.
+    pub fn has_failed(&self) -> bool {
+        self.debounce.verdict() == Some(false)
     }
 
     /// The time until the next run.
@@ -181,7 +217,8 @@ impl Debounce {
 
     /// Notes the result of a run. Returns whether to report it to the core.
     pub fn end(&mut self, passed: impl Into<Option<bool>>) -> bool {
-        (self.silent_since, self.has_discarded) = (None, false);
+        self.silent_since = None;
+        self.has_discarded = false;
         self.finish(passed.into(), true)
     }
 
@@ -204,7 +241,8 @@ impl Debounce {
     }
 
     fn finish(&mut self, passed: Option<bool>, may_decide: bool) -> bool {
-        let (was, ran) = (self.verdict(), self.ran);
+        let was = self.verdict();
+        let ran = self.ran;
         let requested = self.report_until_pass;
         self.report_until_pass &= passed != Some(true);
         self.ran = true;
@@ -238,7 +276,8 @@ impl Debounce {
         self.contrary_runs = if passed == verdict { 0 } else { self.contrary_runs + 1 };
         let needed = if verdict { self.fall } else { self.rise };
         if may_decide && self.contrary_runs >= needed.max(1) {
-            (self.verdict, self.contrary_runs) = (Some(passed), 0);
+            self.verdict = Some(passed);
+            self.contrary_runs = 0;
         }
     }
 }
@@ -358,25 +397,68 @@ mod tests {
         assert_eq!([refused.verdict(), check.verdict()], [Some(false); 2]);
     }
 
-    #[test]
-    fn a_proxy_that_hangs_is_not_remembered_as_slow() {
+    const ANSWERED: (bool, Option<Sign>, Option<Grace>) = (true, None, None);
+    const WAITS: (bool, Option<Sign>, Option<Grace>) = (true, Some(Sign::Waiting), None);
+    const CLOSED: (bool, Option<Sign>, Option<Grace>) = (false, None, Some(Grace::Servers));
+
+    /// What the core knows after each of these runs, which are a second apart. The patience is 3 s.
+    fn reports(all: &[(bool, Option<Sign>, Option<Grace>)]) -> Vec<CheckResult> {
         let text = "cluster = { name = 'c' }\n[[node]]\nname = 'a'\naddress = '192.0.2.1'\n\
                     [[group]]\nname = 'lb'\nvrid = 1\naddresses = ['192.0.2.9/24']\n\
-                    [[check]]\nhaproxy = '/run/admin.sock'\n";
-        let mut runs = CheckRuns::new(&config::parse(text).unwrap().0.checks[0]);
-        for (second, passed, sign) in [(1, true, Sign::Slow), (2, false, Sign::Hung)] {
-            let (began, found) = (at(second), Box::default());
+                    [[check]]\npostgresql = '127.0.0.1:5000'\nuser = 'u'\n";
+        let check = &config::parse(text).unwrap().0.checks[0];
+        let mut runs = CheckRuns::new(check);
+
+        let mut known: Vec<CheckResult> = Vec::new();
+        for (second, &(passed, sign, grace)) in (1..).zip(all) {
             let run = CheckRun {
-                began,
-                took: Duration::ZERO,
+                began: at(second),
+                took: if sign.is_some() { check.timeout } else { Duration::ZERO },
                 passed: Some(passed),
-                found,
-                sign: Some(sign),
+                found: Box::default(),
+                clues: Clues { sign, grace, ..Clues::default() },
             };
-            assert!(
-                matches!(runs.end(&run, 3 * S), RunOutcome::Reported(is) if is.sign == Some(sign))
-            );
+            match runs.end(&run, 3 * S) {
+                RunOutcome::Reported(result) => known.push(result),
+                RunOutcome::Counted | RunOutcome::Discarded => known.extend(known.last().cloned()),
+            }
         }
+        known
+    }
+
+    fn first_failure(all: &[(bool, Option<Sign>, Option<Grace>)]) -> Option<usize> {
+        reports(all).iter().position(|result| result.verdict == Some(false))
+    }
+
+    #[test]
+    fn a_proxy_that_hangs_is_not_remembered_as_slow_and_gets_no_further_time() {
+        let hung = (false, Some(Sign::Hung), None);
+        let runs = [(true, Some(Sign::Slow), None), hung, hung];
+        assert_eq!(reports(&runs)[1].sign, Some(Sign::Hung));
+        assert_eq!(first_failure(&runs), Some(2));
+    }
+
+    #[test]
+    fn only_a_wait_that_lasts_makes_the_proxy_slow() {
+        let slow_runs = |waits| {
+            let runs = [vec![WAITS; waits], vec![ANSWERED; 10]].concat();
+            reports(&runs).iter().filter(|result| result.sign == Some(Sign::Slow)).count()
+        };
+        assert_eq!([1, 3, 4, 20].map(slow_runs), [0, 0, 5, 21]);
+    }
+
+    #[test]
+    fn a_closed_port_gets_the_time_of_a_silence_only_while_the_unit_runs() {
+        let reloads = (false, None, Some(Grace::Reload));
+        assert_eq!(first_failure(&[ANSWERED, reloads, reloads, reloads, ANSWERED]), None);
+        assert_eq!(first_failure(&[ANSWERED, reloads, reloads, reloads, reloads]), Some(4));
+        assert_eq!(first_failure(&[ANSWERED, reloads, (false, None, None)]), Some(2));
+    }
+
+    #[test]
+    fn a_lost_database_counts_when_the_other_proxies_have_had_time_to_notice() {
+        assert_eq!(first_failure(&[vec![ANSWERED], vec![CLOSED; 9]].concat()), Some(6));
+        assert_eq!(first_failure(&[vec![WAITS; 9], vec![CLOSED; 9]].concat()), Some(10));
     }
 
     #[test]

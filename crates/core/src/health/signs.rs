@@ -5,7 +5,7 @@ use std::time::Duration;
 use vipd_formats::config::{Effect, Probe};
 use vipd_formats::types::Instant;
 
-use super::check::{CheckState, Health};
+use super::check::{CheckState, Health, PEER_REPORT_TIME};
 use super::progress::Sign;
 use super::standing::{Standing, judge_check};
 
@@ -17,9 +17,35 @@ const SERVERS_COMPARED_FOR: Duration = Duration::from_secs(10);
 const BACKUP_PORT_DELAY: Duration = Duration::from_secs(3);
 
 impl CheckState {
-    /// Since when the check has shown this sign.
-    pub(crate) fn shows(&self, sign: Sign) -> Option<Instant> {
-        (self.sign == Some(sign)).then_some(self.sign_since)
+    pub(super) fn lets_clients_wait(&self) -> bool {
+        matches!(self.sign, Some(Sign::Slow | Sign::Full | Sign::Stalled))
+    }
+
+    /// Whether the check passes only because the proxy does not hang, and shows nothing of the database.
+    fn waits_for_database(&self) -> bool {
+        let waits = self.sign == Some(Sign::Waiting) || self.lets_clients_wait();
+        waits && matches!(self.probe(), Probe::Postgresql(_))
+    }
+
+    pub(crate) fn watches_port(&self) -> bool {
+        matches!(self.probe(), Probe::Progress(what) if what.port.is_some())
+    }
+
+    /// Whether the check asks HAProxy about all of its servers.
+    pub(crate) fn counts_servers(&self) -> bool {
+        matches!(self.probe(), Probe::Haproxy { backend: None, .. })
+    }
+
+    /// Whether HAProxy has a server up. If only unchecked ones are left, a host with 0.5.0 says that it
+    /// has none, and must not give way for that.
+    pub(crate) fn has_server(&self) -> Option<bool> {
+        matches!(self.sign, Some(Sign::ServerUp | Sign::NoServerUp))
+            .then_some(self.sign == Some(Sign::ServerUp))
+    }
+
+    pub(crate) fn known_lost_backends(&self) -> Option<&[String]> {
+        let is_known = self.has_server().is_some() || self.sign == Some(Sign::OnlyUnchecked);
+        is_known.then_some(&self.lost_backends)
     }
 
     fn disqualifies(&self) -> bool {
@@ -32,30 +58,17 @@ impl CheckState {
             && !self.restarts_proxy()
             && !self.tie.is_holder_only();
         // A crowded proxy passes this check, unless it also lacks the port.
-        let has_other_clients =
-            matches!(self.sign, Some(Sign::PortGone | Sign::Slow | Sign::Full | Sign::Stalled));
-        let lacks_port = self.verdict == Some(false)
-            && matches!(self.probe(), Probe::Progress(_))
-            && has_other_clients;
+        let has_other_clients = self.sign == Some(Sign::PortGone) || self.lets_clients_wait();
+        let lacks_port = self.verdict == Some(false) && self.watches_port() && has_other_clients;
 
-        if !has_default_meaning || !lacks_port {
-            return None;
-        }
-        // A port that returns on another host is a new port, and moves nothing.
-        if self.is_port_given_up {
-            return Some(Instant::BOOT);
-        }
-        if self.passes_elsewhere {
-            None
-        } else {
-            Some(self.passed_elsewhere_at + BACKUP_PORT_DELAY)
-        }
+        let is_gone = has_default_meaning && lacks_port && !self.passes_elsewhere;
+        is_gone.then_some(self.passed_elsewhere_at + BACKUP_PORT_DELAY)
     }
 
     /// Since when another host has had a server up, and this one has had none.
     fn behind_since(&self) -> Option<Instant> {
-        let since = self.shows(Sign::NoServerUp)?.max(self.server_elsewhere_since?);
-        self.disqualifies().then_some(since)
+        let since = self.sign_since.max(self.server_elsewhere_since?);
+        (self.sign == Some(Sign::NoServerUp) && self.disqualifies()).then_some(since)
     }
 }
 
@@ -74,13 +87,6 @@ impl Health {
         new
     }
 
-    /// Another host also says that its port has gone from every host.
-    pub(crate) fn confirm_gone_ports(&mut self) {
-        for check in &mut self.checks {
-            check.is_port_given_up |= check.is_outdated;
-        }
-    }
-
     /// When [`Health::review_ports`] may decide otherwise.
     pub(crate) fn port_review_at(&self) -> Option<Instant> {
         self.checks.iter().filter(|k| !k.is_outdated).filter_map(CheckState::outdated_from).min()
@@ -91,11 +97,7 @@ impl Health {
     pub(crate) fn hang(&self) -> Option<&CheckState> {
         // Of the two checks that `init` writes, chance decides which one fails first.
         let has_say = |check: &&CheckState| {
-            check.fails()
-                || matches!(
-                    check.probe(),
-                    Probe::Progress(_) | Probe::Haproxy { backend: None, .. }
-                )
+            check.fails() || check.counts_servers() || matches!(check.probe(), Probe::Progress(_))
         };
         if self.checks.iter().filter(has_say).any(|check| check.config.restart_proxy == Some(false))
         {
@@ -117,7 +119,7 @@ impl Health {
         elsewhere: impl Fn(&str) -> Option<Instant>,
     ) -> bool {
         let mut has_changed = false;
-        for check in self.checks.iter_mut().filter(|check| check.sign.is_some()) {
+        for check in self.checks.iter_mut().filter(|check| check.counts_servers()) {
             check.server_elsewhere_since = elsewhere(&check.name);
 
             let lacks = check.behind_since().is_some_and(|at| now >= at + SERVERS_COMPARED_FOR);
@@ -135,5 +137,34 @@ impl Health {
     /// Whether it will be, if nothing changes.
     pub(super) fn may_lack_servers(&self) -> bool {
         self.checks.iter().any(|check| check.behind_since().is_some())
+    }
+
+    pub(crate) fn waits_for_database(&self) -> bool {
+        self.ranking().any(CheckState::waits_for_database)
+    }
+
+    /// Whether clients would fare better here than on an unfit host whose proxy runs, as this one's does.
+    /// A check that fails on both counts for neither, and the watched port and the servers count more
+    /// than any other check.
+    pub(crate) fn is_better_than(
+        &self,
+        now: Instant,
+        other: Standing,
+        fails_there: impl Fn(&CheckState) -> bool,
+    ) -> bool {
+        // The same failure may end a moment later on the other host.
+        let has_passed = |check: &&CheckState| {
+            let is_certain = now >= check.since + self.recovery_spread() + PEER_REPORT_TIME;
+            check.verdict == Some(true) && is_certain && !check.waits_for_database()
+        };
+        let passing = self.checks.iter().filter(|check| check.disqualifies()).filter(has_passed);
+        let its_faults: Vec<_> = passing.filter(|check| fails_there(check)).collect();
+        let own_faults: Vec<_> = self.failing().filter(|check| !fails_there(check)).collect();
+
+        let lacks_port = |failing: &[&CheckState]| failing.iter().any(|check| check.watches_port());
+        if other > Standing::CheckFailing || lacks_port(&its_faults) {
+            return !lacks_port(&own_faults);
+        }
+        own_faults.is_empty() && !its_faults.is_empty()
     }
 }

@@ -26,7 +26,7 @@ pub enum Standing {
     Slow,
     /// The proxy has as many clients as it takes.
     Full,
-    /// Nobody is served, but the kernel cannot tell whether the proxy hangs or is full.
+    /// Nobody is accepted, but the kernel cannot tell whether the proxy hangs or is full.
     Stalled,
 
     /// The proxy runs, and a check fails.
@@ -110,9 +110,7 @@ pub(super) fn judge_check(check: &CheckState) -> Standing {
         Some(Sign::Full) => Standing::Full,
         Some(Sign::Slow) => Standing::Slow,
         _ if check.is_outdated => Standing::PortGone,
-        Some(Sign::Hung | Sign::PortGone | Sign::NoServerUp | Sign::ServerUp) | None => {
-            Standing::Sound
-        }
+        _ => Standing::Sound,
     }
 }
 
@@ -150,9 +148,9 @@ impl Standing {
     /// The penalty of a backup that would have `usual` otherwise.
     ///
     /// One with a flaw is chosen last, so no preference and no score moves the address to it. One that
-    /// is unfit, but runs, is still better than a holder that is down.
-    pub(crate) fn penalty_of_backup(self, usual: u8, is_holder_down: bool) -> u8 {
-        if self.is_unfit() && !self.is_down() && is_holder_down {
+    /// is unfit, but runs, is still better than a holder that is worse off.
+    pub(crate) fn penalty_of_backup(self, usual: u8, is_holder_worse: bool) -> u8 {
+        if self.is_unfit() && !self.is_down() && is_holder_worse {
             Rank::LAST_RESORT
         } else if self.is_flawed() {
             usual.max(Rank::LAST_RESORT)
@@ -167,14 +165,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_holder_that_is_down_gives_way_to_a_backup_with_a_failing_check() {
-        for (backup, is_holder_down, takes_over) in [
+    fn only_a_holder_that_is_worse_off_gives_way_to_a_backup_with_a_failing_check() {
+        for (backup, is_holder_worse, takes_over) in [
             (Standing::CheckFailing, true, true),
             (Standing::CheckFailing, false, false),
             (Standing::Hung, true, false),
         ] {
-            let penalty = backup.penalty_of_backup(Rank::UNFIT, is_holder_down);
-            assert_eq!(penalty < Rank::UNFIT, takes_over, "{backup:?} {is_holder_down}");
+            let penalty = backup.penalty_of_backup(Rank::UNFIT, is_holder_worse);
+            assert_eq!(penalty < Rank::UNFIT, takes_over, "{backup:?} {is_holder_worse}");
         }
     }
 

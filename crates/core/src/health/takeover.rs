@@ -100,7 +100,8 @@ mod tests {
     const DELAY: Duration = Duration::from_secs(5);
 
     fn decide(policy: TakeoverPolicy, own: Rank, holder: Rank) -> [Option<Advantage>; 3] {
-        let (start, mut takeover) = (Instant::from_nanos(1_000_000_000), Takeover::default());
+        let start = Instant::from_nanos(1_000_000_000);
+        let mut takeover = Takeover::default();
         [(start, false), (start, true), (start + DELAY, false)]
             .map(|(now, confirmed)| takeover.decide(now, policy, (own, holder), confirmed))
     }
@@ -108,7 +109,8 @@ mod tests {
     #[test]
     fn a_healthier_node_takes_over_once_its_checks_have_confirmed_that() {
         let policy = TakeoverPolicy { stickiness: 10, preempt_after: None };
-        let (healthy, unfit) = (Rank::new(Priority(50), 0), Rank::new(Priority(200), Rank::UNFIT));
+        let healthy = Rank::new(Priority(50), 0);
+        let unfit = Rank::new(Priority(200), Rank::UNFIT);
         assert_eq!(decide(policy, healthy, unfit), [None, Some(Advantage::Health), None]);
         let slightly_worse = Rank::new(Priority(200), 10);
         assert_eq!(decide(policy, healthy, slightly_worse), [None; 3], "within the stickiness");
@@ -116,7 +118,8 @@ mod tests {
 
     #[test]
     fn a_preferred_node_takes_over_after_the_delay_and_only_with_preempt() {
-        let (high, low) = (Rank::new(Priority(200), 0), Rank::new(Priority(50), 0));
+        let high = Rank::new(Priority(200), 0);
+        let low = Rank::new(Priority(50), 0);
         let preempt = TakeoverPolicy { stickiness: 0, preempt_after: Some(DELAY) };
         assert_eq!(decide(preempt, high, low), [None, None, Some(Advantage::Preference)]);
         assert_eq!(decide(preempt, low, high), [None; 3]);

@@ -6,6 +6,7 @@ pub mod event;
 pub(crate) mod group;
 pub(crate) mod host;
 pub(crate) mod out;
+mod proxy_failures;
 pub(crate) mod stop;
 
 use std::net::IpAddr;
@@ -16,6 +17,7 @@ use vipd_formats::types::{
     Family, FilePlace, GateId, GroupId, IfIndex, Instant, Mac, Priority, VoterIx,
 };
 use vipd_formats::wire::client_probe::Answer;
+use vipd_formats::wire::peer::fact::Fact;
 use vipd_formats::wire::peer::record::Record;
 use vipd_formats::wire::peer::{Entry, Head, Message, Payload};
 use vipd_formats::wire::vrrp::{MULTICAST_V4, MULTICAST_V6};
@@ -158,7 +160,8 @@ impl Node {
         node.leases.start(host, &node.affinity, now, start, out);
         node.fencing.restore(host, now, start, out);
         node.operator.restore(host, now, &start.decisions);
-        node.peer_health.restore_proxy_failures(host, now, &start.failures);
+        node.peer_health = PeerHealth::new(host.config(), now);
+        proxy_failures::restore(host, now, &start.failures);
         node.holders.restore(host, now, &start.moves);
         node.safety.save(host, out);
         node.attachments.load(host, now);
@@ -240,7 +243,6 @@ impl Node {
             Event::Move(group, to) => moves::order_move(host, now, &group, to, out),
             Event::Drill(group) => moves::order_drill(host, now, &group, out),
             Event::Drain(event) => self.on_drain_event(now, event, out),
-            Event::ClientsServed(id, some) => self.on_clients_served(now, id, some, out),
             Event::CheckResult(told) => self.on_check_result(now, &told, out),
             Event::ClientProbe(told) => {
                 if !self.on_probe_event(now, told, out) && !expired {
@@ -575,10 +577,11 @@ impl Node {
         );
         self.hiccups.update(&mut self.host, now, &touched);
         let has_new_role = self.attachments.update(&self.host, now, out);
-        if self.host.interfaces.take_news() || has_new_role {
+        let has_new_failure = proxy_failures::save(&mut self.host, now, &touched, out);
+        if self.host.interfaces.take_news() || has_new_role || has_new_failure {
             self.peer_health.mark_changed();
         }
-        self.peer_health.save_proxy_failures(&mut self.host, now, &touched, out);
+        self.peer_health.schedule(&self.host, now);
         self.finish_actions(now, &touched, out);
     }
 
@@ -805,16 +808,12 @@ impl Node {
 
     /// Passes on what the monitor has found. A missing default route is also a flaw of this host.
     fn publish(&mut self, now: Instant, notices: Vec<Notice>, out: &mut Vec<Action>) {
-        let lacks_route =
-            notices.iter().any(|notice| notice.is_about(Name::NoDefaultRoute.as_str()));
+        let no_route = Fact::Fault { condition: Name::NoDefaultRoute.as_str() };
+        let lacks_route = notices.iter().any(|notice| notice.is_about(no_route));
         for group in self.host.groups_mut(&EVERY_GROUP) {
             group.fitness.lacks_route = lacks_route;
         }
         self.notices.publish(&self.host, now, notices, out);
-    }
-
-    fn on_clients_served(&mut self, now: Instant, id: GroupId, some: bool, out: &mut Vec<Action>) {
-        self.host.with_group(id, out, |group, out| group.record_clients(now, some, out));
     }
 
     fn on_drain_event(&mut self, now: Instant, event: DrainEvent, out: &mut Vec<Action>) {
@@ -1165,7 +1164,7 @@ impl Node {
         out.extend(warning.map(|words| Action::note(now, words)));
         let Some((CheckState { effect, verdict, .. }, first)) = change else { return };
 
-        self.peer_health.mark_changed();
+        self.peer_health.mark_new_verdict();
         if matches!(effect, config::Effect::Require | config::Effect::Role) {
             self.lifecycle.record_decision(now);
         }

@@ -26,7 +26,7 @@ impl Pair {
 
     /// Sends the intent of this node if it has changed.
     pub(crate) fn send_intent(&mut self, wants: bool, fitness: &Fitness, out: &mut Vec<Action>) {
-        let pause = fitness.reported_pause().unwrap_or_default();
+        let pause = fitness.reported_pause.unwrap_or_default();
         let pause_seconds = u16::try_from(pause.as_secs()).unwrap_or(u16::MAX);
         let intent = Intent { group: self.group, wants, turn: fitness.brake.turn(), pause_seconds };
 

@@ -1,6 +1,7 @@
 //! The table of servers that HAProxy sends for `show stat`, in CSV (management.txt §9.1).
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 /// A server in HAProxy's table.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,6 +12,8 @@ pub struct Server {
     pub name: String,
     /// Its state.
     pub state: State,
+    /// Whether it gets clients only when the others are down, like one with a sorry page.
+    pub is_backup: bool,
 }
 
 /// The state of a server.
@@ -58,6 +61,16 @@ pub fn has_backend(text: &str, name: &str) -> Result<bool, Error> {
     Ok(lines_of(BACKEND, text)?.iter().any(|line| line.backend == name))
 }
 
+/// The names of the backends whose regular servers all get no clients, in alphabetical order.
+pub fn lost_backends(servers: &[Server]) -> Vec<String> {
+    let mut is_lost = BTreeMap::new();
+    for server in servers.iter().filter(|server| !server.is_backup) {
+        let is_out = matches!(server.state, State::Down | State::Maintenance);
+        *is_lost.entry(&server.backend).or_insert(true) &= is_out;
+    }
+    is_lost.into_iter().filter(|(_, is_lost)| *is_lost).map(|(name, _)| name.clone()).collect()
+}
+
 /// The `type` of a backend's line, and of a server's.
 const BACKEND: &str = "1";
 const SERVER: &str = "2";
@@ -79,6 +92,7 @@ fn lines_of(kind: &str, text: &str) -> Result<Vec<Server>, Error> {
                 backend: field(columns.backend)?.to_owned(),
                 name: field(columns.name)?.to_owned(),
                 state: state(field(columns.status)?, field(columns.check)?),
+                is_backup: columns.backup.map(field).transpose()? == Some("1"),
             });
         }
     }
@@ -92,6 +106,7 @@ struct Columns {
     status: usize,
     kind: usize,
     check: usize,
+    backup: Option<usize>,
 }
 
 impl Columns {
@@ -104,6 +119,7 @@ impl Columns {
             status: column("status")?,
             kind: column("type")?,
             check: column("check_status")?,
+            backup: column("bck"),
         })
     }
 
@@ -111,6 +127,7 @@ impl Columns {
     fn last(&self) -> usize {
         [self.backend, self.name, self.status, self.kind, self.check]
             .into_iter()
+            .chain(self.backup)
             .fold(0, usize::max)
     }
 }
@@ -198,9 +215,20 @@ mod tests {
         let rows =
             "b,FRONTEND,OPEN,,,0,,\nb,s,\"UP\",1,L4OK,2,\"a, \"\"b\"\"\",\nb,BACKEND,UP,1,,1,,";
         let found = servers(&format!("{HEADER}\n{rows}\n")).unwrap();
-        assert_eq!(found, [Server { backend: "b".into(), name: "s".into(), state: State::Up }]);
+        assert_eq!(
+            found,
+            [Server { backend: "b".into(), name: "s".into(), state: State::Up, is_backup: false }]
+        );
         assert_eq!(fields("\"a,\"\"b\"\"\",c,\"d", 9), ["a,\"b\"", "c", "d"]);
         assert_eq!(fields("a,b,c,d", 1), ["a", "b"]);
+    }
+
+    #[test]
+    fn a_backend_with_only_its_sorry_page_is_lost() {
+        let table = "# pxname,svname,status,bck,check_status,type\n\
+            shop,a,DOWN,0,L4CON,2\nshop,sorry,no check,1,,2\n\
+            blog,a,DOWN,0,L4CON,2\nblog,b,UP,0,L4OK,2\ncertbot,a,no check,0,,2\n";
+        assert_eq!(lost_backends(&servers(table).unwrap()), ["shop"]);
     }
 
     #[test]

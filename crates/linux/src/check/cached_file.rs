@@ -70,7 +70,8 @@ impl<T: Clone + Send + 'static> CachedFile<T> {
         &mut self,
         read: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> Result<io::Result<T>, String> {
-        let (now, metadata) = (clock::now(), metadata(&self.path));
+        let now = clock::now();
+        let metadata = metadata(&self.path);
         let mut since = now;
         if let Some(last) = self.last.as_mut().filter(|last| Some(last.metadata) == metadata) {
             if last.is_settled && last.skipped < MAX_SKIPPED {

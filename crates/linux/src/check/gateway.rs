@@ -60,7 +60,9 @@ fn gateways_near(own: IpAddr) -> Vec<Ipv4Addr> {
 fn gateways(table: &str, interface: &str) -> Vec<Ipv4Addr> {
     let line = |line: &str| {
         let mut fields = line.split_whitespace();
-        let (name, destination, gateway) = (fields.next()?, fields.next()?, fields.next()?);
+        let name = fields.next()?;
+        let destination = fields.next()?;
+        let gateway = fields.next()?;
         let mask = fields.nth(4)?;
         let number = |text| u32::from_str_radix(text, 16).ok();
         let is_default = number(destination)? == 0 && number(mask)? == 0 && name == interface;
@@ -77,7 +79,9 @@ mod tests {
     #[test]
     fn only_default_gateways_of_the_interface_are_found() {
         let hex = |ip: [u8; 4]| format!("{:08X}", u32::from_ne_bytes(ip));
-        let (none, gateway, other) = (hex([0; 4]), hex([192, 168, 34, 1]), hex([10, 0, 0, 1]));
+        let none = hex([0; 4]);
+        let gateway = hex([192, 168, 34, 1]);
+        let other = hex([10, 0, 0, 1]);
         let table = format!(
             "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT\n\
              eth0\t{none}\t{gateway}\t0003\t0\t0\t0\t{none}\t0\t0\t0\n\

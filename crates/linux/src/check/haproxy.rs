@@ -5,9 +5,10 @@ use std::path::PathBuf;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
-use vipd_core::health::progress::Sign;
-use vipd_formats::wire::haproxy::{Server, State, has_backend, servers};
+use vipd_core::health::progress::{Clues, Sign};
+use vipd_formats::wire::haproxy::{Server, State, has_backend, lost_backends, servers};
 
+use crate::net::unix_sessions;
 use crate::system::reason::reason;
 
 use super::{Kind, Limit, ProbeError, ProbeResult};
@@ -16,6 +17,8 @@ use super::{Kind, Limit, ProbeError, ProbeResult};
 const MAX_ANSWER: u64 = 8 << 20;
 /// The initial buffer, enough for a dozen servers.
 const FIRST_SIZE: usize = 8 << 10;
+/// HAProxy's default for `stats maxconn`.
+const MAX_SESSIONS: usize = 10;
 /// Arguments of `show stat`: every proxy, and the kinds of lines.
 const ALL: &str = "-1";
 const SERVERS: u8 = 4;
@@ -24,7 +27,7 @@ const BACKENDS_AND_SERVERS: u8 = 6;
 pub(super) struct Haproxy {
     pub(super) socket: PathBuf,
     pub(super) backend: Option<(String, u32)>,
-    pub(super) sign: Option<Sign>,
+    pub(super) clues: Clues,
 }
 
 impl Haproxy {
@@ -41,14 +44,20 @@ impl Haproxy {
     async fn table(&mut self, of: &str, limit: &mut Limit) -> Result<String, ProbeError> {
         let question = format!("show stat {of} -1\n");
         let path = self.socket.display();
-        let answer = limit.run(self.ask(&question), "HAProxy does not answer").await?;
+        let answer = limit.run(self.ask(&question), "HAProxy does not answer").await;
+        let is_answered = matches!(answer, Ok(Ok(_)));
+        if !is_answered && unix_sessions::at(&self.socket) >= MAX_SESSIONS {
+            return Err(ProbeError::Unknown(format!("other programs use all sessions of {path}")));
+        }
+
+        let answer = answer?;
         if answer.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::WouldBlock) {
             // Earlier requests fill the queue of the socket. That is the same silence, so it takes as long.
             limit.over.as_mut().await;
         }
 
         if answer.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::ConnectionRefused) {
-            self.sign = Some(Sign::PortGone);
+            self.clues.sign = Some(Sign::PortGone);
         }
         let answer = answer.map_err(|e| match e.raw_os_error() {
             // The socket is missing while HAProxy starts, or if the path is wrong. If HAProxy has
@@ -91,44 +100,41 @@ impl Haproxy {
 
 impl Kind for Haproxy {
     async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
-        self.sign = None;
-        let found = if let Some((name, _)) = self.backend.clone() {
-            self.servers_of(&name, limit).await?
-        } else {
-            let table = self.table(&format!("{ALL} {SERVERS}"), limit).await?;
-            telling(servers(&table).map_err(|e| e.to_string())?)
-        };
-        let seen = judge(&found, self.backend.as_ref())?;
-
-        if self.backend.is_none() && !found.is_empty() {
-            let is_any_up = found.iter().any(is_up);
-            self.sign = Some(if is_any_up { Sign::ServerUp } else { Sign::NoServerUp });
+        self.clues = Clues::default();
+        if let Some((name, _)) = self.backend.clone() {
+            let found = self.servers_of(&name, limit).await?;
+            return judge(&found, self.backend.as_ref());
         }
+
+        let table = self.table(&format!("{ALL} {SERVERS}"), limit).await?;
+        let found = servers(&table).map_err(|e| e.to_string())?;
+        let seen = judge(&found, None)?;
+
+        self.clues.sign = sign(&found);
+        self.clues.lost_backends = lost_backends(&found);
         Ok(seen)
     }
 
-    fn sign(&self) -> Option<Sign> {
-        self.sign
+    fn clues(&self) -> Clues {
+        self.clues.clone()
     }
 }
 
-/// A server without a check, such as that of certbot, would hide that all others are down.
-fn telling(mut servers: Vec<Server>) -> Vec<Server> {
-    let has_check = |server: &Server| server.state != State::WithoutCheck;
-    // One in maintenance does not show whether it has a check.
-    if servers.iter().any(|server| has_check(server) && server.state != State::Maintenance) {
-        servers.retain(has_check);
+fn sign(servers: &[Server]) -> Option<Sign> {
+    let has = |state| servers.iter().any(|server| server.state == state);
+    if has(State::Up) {
+        Some(Sign::ServerUp)
+    } else if has(State::WithoutCheck) {
+        Some(if has(State::Down) { Sign::OnlyUnchecked } else { Sign::ServerUp })
+    } else {
+        (!servers.is_empty()).then_some(Sign::NoServerUp)
     }
-    servers
-}
-
-fn is_up(server: &Server) -> bool {
-    matches!(server.state, State::Up | State::WithoutCheck)
 }
 
 fn judge(servers: &[Server], backend: Option<&(String, u32)>) -> ProbeResult {
     let count = |state| servers.iter().filter(|s| s.state == state).count();
-    let (up, unchecked) = (count(State::Up) + count(State::WithoutCheck), count(State::Unchecked));
+    let up = count(State::Up) + count(State::WithoutCheck);
+    let unchecked = count(State::Unchecked);
     let serving = servers.len() - count(State::Maintenance);
     let place = backend.map_or("HAProxy", |(name, _)| name);
     let least = backend.map_or(0, |(_, least)| usize::try_from(*least).unwrap_or(usize::MAX));
@@ -144,19 +150,25 @@ fn judge(servers: &[Server], backend: Option<&(String, u32)>) -> ProbeResult {
 mod tests {
     use super::*;
 
+    fn with_states(states: &[State]) -> Vec<Server> {
+        let server =
+            |&state| Server { backend: "b".into(), name: "s".into(), state, is_backup: false };
+        states.iter().map(server).collect()
+    }
+
     fn result(states: &[State], least: Option<u32>) -> ProbeResult {
-        let server = |s: &State| Server { backend: "b".into(), name: "s".into(), state: *s };
-        let servers: Vec<_> = states.iter().map(server).collect();
-        judge(&servers, least.map(|n| ("b".to_owned(), n)).as_ref())
+        judge(&with_states(states), least.map(|n| ("b".to_owned(), n)).as_ref())
     }
 
     #[test]
-    fn a_server_without_a_check_counts_only_if_no_other_has_one() {
+    fn no_server_is_up_only_if_none_lacks_a_check() {
         use State::{Down, Maintenance, WithoutCheck};
-        for (other, is_any_up) in [(Down, false), (Maintenance, true), (WithoutCheck, true)] {
-            let server = |state| Server { backend: "b".into(), name: "s".into(), state };
-            let counted = telling(vec![server(WithoutCheck), server(other)]);
-            assert_eq!(counted.iter().any(is_up), is_any_up, "{other:?}");
+        for (states, expected) in [
+            ([WithoutCheck, Down], Sign::OnlyUnchecked),
+            ([WithoutCheck, Maintenance], Sign::ServerUp),
+            ([Maintenance, Down], Sign::NoServerUp),
+        ] {
+            assert_eq!(sign(&with_states(&states)), Some(expected), "{states:?}");
         }
     }
 

@@ -46,7 +46,8 @@ impl Http {
         let options = self.is_patroni
             && !url.path().split('?').next().is_some_and(|path| path.ends_with("/liveness"));
         let request = request(if options { Method::OPTIONS } else { Method::GET }, url)?;
-        let (wanted, whole) = (self.what.body.as_deref(), self.is_patroni);
+        let wanted = self.what.body.as_deref();
+        let whole = self.is_patroni;
         let (status, found) =
             ask(url.connect(tls).await?, request, |answer| read(answer, wanted, whole)).await?;
         let good = match self.what.status.as_slice() {

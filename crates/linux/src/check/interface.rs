@@ -61,7 +61,8 @@ impl Kind for Interface {
 /// Tokio's `UdpSocket` works with any datagram socket.
 fn listen() -> io::Result<UdpSocket> {
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-    let (family, kind) = (AddressFamily::Netlink, SockType::Raw);
+    let family = AddressFamily::Netlink;
+    let kind = SockType::Raw;
     let netlink = socket(family, kind, flags, SockProtocol::NetlinkRoute)?;
     bind(netlink.as_raw_fd(), &NetlinkAddr::new(0, LINKS))?;
     UdpSocket::from_std(netlink.into())

@@ -32,14 +32,14 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::task::JoinHandle;
 use tokio::time::{Sleep, sleep};
-use vipd_core::health::progress::{Sign, Watched};
+use vipd_core::health::progress::{Clues, Watched};
 use vipd_formats::config::{Check, Config, Effect, Probe, TlsClient, without_secrets};
 
 use crate::client::tls;
 use crate::proxy::Bus;
 use crate::proxy::unit::UnitProbe;
 
-use second_look::{SecondLook, Way};
+use second_look::SecondLook;
 
 /// Why a probe did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,8 +108,8 @@ trait Kind: Send {
     fn watch(&mut self, _: &Watched) {}
 
     /// What the last probe has shown about the proxy.
-    fn sign(&self) -> Option<Sign> {
-        None
+    fn clues(&self) -> Clues {
+        Clues::default()
     }
 }
 
@@ -118,7 +118,7 @@ trait DynKind: Send {
     fn boxed_probe<'a>(&'a mut self, limit: &'a mut Limit) -> BoxFuture<'a, ProbeResult>;
     fn boxed_changed(&mut self) -> BoxFuture<'_, ()>;
     fn dyn_watch(&mut self, watched: &Watched);
-    fn dyn_sign(&self) -> Option<Sign>;
+    fn dyn_clues(&self) -> Clues;
 }
 
 impl<K: Kind> DynKind for K {
@@ -134,8 +134,8 @@ impl<K: Kind> DynKind for K {
         self.watch(watched);
     }
 
-    fn dyn_sign(&self) -> Option<Sign> {
-        self.sign()
+    fn dyn_clues(&self) -> Clues {
+        self.clues()
     }
 }
 
@@ -159,12 +159,10 @@ impl Prober {
 
     /// The same with what the rest of the file says about the proxy, as the daemon runs the check.
     pub fn in_file(check: &Check, config: &Config) -> Self {
-        let (mut prober, watched) = (Self::for_check(check), Watched::by(check, config));
+        let mut prober = Self::for_check(check);
+        let watched = Watched::by(check, config);
         prober.watch(&watched);
-        match Way::of(&check.what) {
-            Some(way) => Self(Box::new(SecondLook::new(prober.0, way, check, watched))),
-            None => prober,
-        }
+        Self(SecondLook::add_to(prober.0, check, watched))
     }
 
     /// Takes what a new file says about the proxy.
@@ -173,8 +171,8 @@ impl Prober {
     }
 
     /// What the last probe has shown about the proxy.
-    pub fn sign(&self) -> Option<Sign> {
-        self.0.dyn_sign()
+    pub fn clues(&self) -> Clues {
+        self.0.dyn_clues()
     }
 
     /// Creates a prober that uses systemd on `bus`.
@@ -185,7 +183,7 @@ impl Prober {
             Probe::Http(http) => Box::new(http::Http::new(http)),
             Probe::Patroni(http) => Box::new(http::Http::patroni(http)),
             Probe::Haproxy { socket, backend } => {
-                Box::new(haproxy::Haproxy { socket, backend, sign: None })
+                Box::new(haproxy::Haproxy { socket, backend, clues: Clues::default() })
             }
             Probe::WebServer(address) => {
                 Box::new(web_server::WebServer { address, is_unanswered: false })

@@ -182,7 +182,8 @@ fn find(is_wanted: impl Fn(IpAddr, IpAddr) -> bool) -> io::Result<Option<Interfa
         four.or_else(|| address.as_sockaddr_in6().map(|a| IpAddr::V6(a.ip())))
     };
     let near = all.iter().find_map(|a| {
-        let (own, mask) = (ip_of(a.address)?, ip_of(a.netmask)?);
+        let own = ip_of(a.address)?;
+        let mask = ip_of(a.netmask)?;
         is_wanted(own, mask).then_some((a.interface_name.as_str(), own))
     });
     let Some((name, own)) = near else { return Ok(None) };

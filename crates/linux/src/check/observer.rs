@@ -68,10 +68,10 @@ fn look(watched: &Watched, port: Option<u16>, depth: Depth) -> io::Result<Seen> 
     }
 
     let has_waiting = listeners.iter().any(|listener| listener.waiting > 0);
-    let product = watched.unit.as_deref().map(Product::named);
-    let design = if matches!(product, Some(Product::Haproxy | Product::Nginx)) {
+    let product = watched.product();
+    let design = if matches!(product, Product::Haproxy | Product::Nginx) {
         Design::EventDriven
-    } else if product == Some(Product::Apache) {
+    } else if product == Product::Apache {
         Design::Apache
     } else {
         Design::Unknown
@@ -81,7 +81,7 @@ fn look(watched: &Watched, port: Option<u16>, depth: Depth) -> io::Result<Seen> 
     if has_waiting || depth == Depth::Always {
         look.cpu = cgroup.as_ref().ok().and_then(Cgroup::cpu);
         // nginx starts the manager of its cache last. Any worker could empty a queue that they share.
-        let may_have_helper = product == Some(Product::Nginx) && !look.has_separate_queues();
+        let may_have_helper = product == Product::Nginx && !look.has_separate_queues();
         look.worker_cpu = cgroup.as_ref().ok().and_then(|own| own.worker_cpu(may_have_helper));
         if depth != Depth::Never && !look.listeners.is_empty() {
             look.connections = sockdiag::proxy::connections(&look.listeners)?;
@@ -93,14 +93,14 @@ fn look(watched: &Watched, port: Option<u16>, depth: Depth) -> io::Result<Seen> 
 
 /// See [`Look::limit`]. HAProxy makes each accept queue as long as the `maxconn` of its frontend.
 fn limit(watched: &Watched, listeners: &[Listener]) -> Option<usize> {
-    let product = watched.unit.as_deref().map(Product::named);
-    if product == Some(Product::Nginx) {
-        // It goes on accepting, and closes the connections for which it has no room.
+    let product = watched.product();
+    if matches!(product, Product::Nginx | Product::Pooler) {
+        // These go on accepting, and close the connections for which they have no room.
         return None;
     }
 
     let text = watched.file.as_ref().and_then(|path| file::read_text(path, file::STATE).ok());
-    if text.is_none() && product == Some(Product::Haproxy) {
+    if text.is_none() && product == Product::Haproxy {
         return Some(1);
     }
 

@@ -159,7 +159,8 @@ mod tests {
 
     #[test]
     fn a_replica_whose_server_stays_down_is_not_healthy() {
-        let (mut history, body) = (History::default(), br#"{"state": "start failed"}"#);
+        let mut history = History::default();
+        let body = br#"{"state": "start failed"}"#;
         let mut ask = |now| history.judge(now, "primary", StatusCode::SERVICE_UNAVAILABLE, body);
         assert!(matches!(ask(NOW), Err(ProbeError::Failed(_))));
         assert!(matches!(ask(NOW + LONGEST_STOP), Err(ProbeError::Unknown(_))));

@@ -41,8 +41,7 @@ impl Kind for Ping {
 
 /// Pings `ip` and returns the socket.
 async fn echo(ip: IpAddr, kept: Option<UdpSocket>) -> io::Result<UdpSocket> {
-    let words = (u64::from(random::word()), u64::from(random::word()));
-    let mark: Mark = (words.0 << 32 | words.1).to_ne_bytes();
+    let mark: Mark = (u64::from(random::word()) << 32 | u64::from(random::word())).to_ne_bytes();
     let question = request(Family::of(ip), mark);
     let socket = match kept {
         // This fails if the socket's own address was removed.

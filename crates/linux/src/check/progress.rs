@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
-use vipd_core::health::progress::{Finding, Look, Sign, Times, Watched};
+use vipd_core::health::progress::{Clues, Finding, Grace, Look, Sign, Times, Watched};
 use vipd_formats::config::UnitProgress;
 use vipd_formats::types::Instant;
 
@@ -91,6 +91,7 @@ impl ProgressCheck {
 impl Kind for ProgressCheck {
     async fn probe(&mut self, _: &mut Limit) -> ProbeResult {
         self.sign = None;
+        self.is_closed = false;
         let unit = self.what.unit.clone();
         let unseen = |why: &str| ProbeError::Unknown(format!("vipd cannot see {unit}: {why}"));
 
@@ -106,6 +107,7 @@ impl Kind for ProgressCheck {
             return Err(format!("{unit} does not listen on port {port}").into());
         }
         if obstacle.is_some() || look.listeners.is_empty() {
+            self.is_closed = false;
             return Err(unseen(obstacle.unwrap_or("it listens on no TCP port")));
         }
 
@@ -117,7 +119,7 @@ impl Kind for ProgressCheck {
             Finding::Working => (None, "keeps no client waiting"),
             Finding::Full => (Some(Sign::Full), "seems to be full: it lets new clients wait"),
             Finding::Slow => (Some(Sign::Slow), "lets new clients wait"),
-            Finding::Stalled => (Some(Sign::Stalled), "lets clients wait, and serves nobody"),
+            Finding::Stalled => (Some(Sign::Stalled), "lets clients wait, and accepts none"),
             Finding::Hung => (Some(Sign::Hung), "hangs: clients wait, and it serves nobody"),
         };
         self.sign = sign;
@@ -144,8 +146,9 @@ impl Kind for ProgressCheck {
         self.observer.watched.clone_from(watched);
     }
 
-    fn sign(&self) -> Option<Sign> {
-        self.sign
+    fn clues(&self) -> Clues {
+        let grace = (self.is_closed && self.sign != Some(Sign::Hung)).then_some(Grace::Reload);
+        Clues { sign: self.sign, grace, ..Clues::default() }
     }
 }
 

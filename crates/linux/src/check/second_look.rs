@@ -1,9 +1,9 @@
-//! When a request to the local proxy gets no answer, the kernel may know why: the proxy hangs, or it is full.
+//! When a request to the local proxy fails, the kernel may know why: the proxy hangs, is busy, or has
+//! closed its port.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
-use vipd_core::health::progress::{Finding, Look, Progress, Side, Sign, Watched};
+use vipd_core::health::progress::{Clues, Finding, Grace, Progress, Side, Sign, Watched};
 use vipd_formats::config::{Check, Effect, Probe, Product};
 
 use crate::net::local::is_here;
@@ -11,152 +11,162 @@ use crate::net::local::is_here;
 use super::observer::{Depth, Observer, Seen};
 use super::{DynKind, Kind, Limit, ProbeError, ProbeResult};
 
-/// Where the requests of a check go.
-#[derive(Clone, Copy)]
-pub(super) enum Way {
-    Tcp(SocketAddr),
-    Udp(SocketAddr),
-    AdminSocket,
-}
+const FULL: &str = "the proxy seems to be full: it leaves new clients unanswered";
+const BUSY: &str = "no answer in time, but the proxy does not hang";
 
-impl Way {
-    pub(super) fn of(probe: &Probe) -> Option<Self> {
-        if let Probe::Dns(address) = probe {
-            return Some(Self::Udp(*address));
-        }
-        if matches!(probe, Probe::Haproxy { .. }) {
-            return Some(Self::AdminSocket);
-        }
-        probe.target().map(Self::Tcp)
-    }
-}
-
-/// Whose service shows that a request without an answer is no failure.
+/// When a request without an answer is no failure.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Witness {
+enum Excuse {
     /// The check asks for more than a live proxy.
-    Nobody,
-    /// Any client of the proxy.
-    AnyClient,
-    /// A client of this port.
-    ClientOf(u16),
-    /// The same, or an idle session of it that keeps the request in the proxy's queue.
-    SessionOf(u16),
+    Never,
+    /// While the proxy serves clients, of this port if there is one.
+    WhileServing(Option<u16>),
+    /// The request may wait for a database, and nothing tells whether that is full, slow or out of reach.
+    UnlessHung,
 }
 
-impl Witness {
-    fn of(check: &Check) -> Self {
-        let is_strict = matches!(check.effect, Effect::Require | Effect::Role)
-            || check.restart_proxy == Some(true);
-
-        #[allow(clippy::wildcard_enum_match_arm, reason = "all other kinds keep their meaning")]
-        match &check.what {
-            Probe::WebServer(_) => Self::AnyClient,
-            _ if is_strict => Self::Nobody,
-            Probe::Haproxy { .. } => Self::AnyClient,
-            Probe::Tcp(address) => Self::ClientOf(address.port()),
-            Probe::Postgresql(what) => Self::SessionOf(what.address.port()),
-            _ => Self::Nobody,
-        }
-    }
-
-    /// Whether `look` shows it being served, after a request has `waited` in vain.
-    fn is_served(self, progress: &Progress, mut look: Look, waited: Duration) -> bool {
-        if let Self::ClientOf(port) | Self::SessionOf(port) = self {
-            look.connections.retain(|one| one.side != Side::Accepted || one.port == port);
-        }
-
-        let is_queued = !progress.is_suspicious() && look.queues_requests(waited);
-        match self {
-            Self::Nobody => false,
-            Self::SessionOf(_) if is_queued => true,
-            Self::AnyClient | Self::ClientOf(_) | Self::SessionOf(_) => {
-                progress.serves_clients(&look, waited)
-            }
-        }
-    }
-}
-
-/// A check that makes requests. Silence is weak evidence, so a run without an answer passes while the
-/// kernel shows that clients are being served.
+/// A check that makes requests, with what the kernel shows after each one that fails.
 pub(super) struct SecondLook {
     check: Box<dyn DynKind>,
-    way: Way,
-    witness: Witness,
+    config: Check,
     observer: Observer,
-    sign: Option<Sign>,
+    clues: Clues,
 }
 
 impl SecondLook {
-    pub(super) fn new(check: Box<dyn DynKind>, way: Way, config: &Check, watched: Watched) -> Self {
-        let witness = Witness::of(config);
-        Self { check, way, witness, observer: Observer::new(watched), sign: None }
+    /// Returns the check as it is, if it makes no requests that a proxy could get.
+    pub(super) fn add_to(
+        check: Box<dyn DynKind>,
+        config: &Check,
+        watched: Watched,
+    ) -> Box<dyn DynKind> {
+        if config.what.target().is_none() && !matches!(config.what, Probe::Haproxy { .. }) {
+            return check;
+        }
+
+        let observer = Observer::new(watched);
+        Box::new(Self { check, config: config.clone(), observer, clues: Clues::default() })
     }
 
-    async fn is_listening(&mut self) -> bool {
-        self.look().await.is_some_and(|seen| !seen.look.listeners.is_empty())
+    /// `None` for the admin socket.
+    fn port(&self) -> Option<u16> {
+        self.config.what.target().map(|to| to.port())
+    }
+
+    fn is_strict(&self) -> bool {
+        matches!(self.config.effect, Effect::Require | Effect::Role)
+            || self.config.restart_proxy == Some(true)
+    }
+
+    fn is_of_database(&self) -> bool {
+        self.observer.watched.product() == Product::Database
+    }
+
+    #[allow(clippy::wildcard_enum_match_arm, reason = "all other kinds keep their meaning")]
+    fn excuse(&self, seen: &Seen) -> Excuse {
+        match &self.config.what {
+            Probe::WebServer(_) => Excuse::WhileServing(None),
+            _ if self.is_strict() || seen.obstacle.is_some() || seen.lacks_port => Excuse::Never,
+            Probe::Haproxy { .. } => Excuse::WhileServing(None),
+            Probe::Postgresql(_) if !self.is_of_database() => Excuse::UnlessHung,
+            Probe::Tcp(_) | Probe::Postgresql(_) => Excuse::WhileServing(self.port()),
+            _ => Excuse::Never,
+        }
     }
 
     /// Looks at the program that got the request, if it runs on this host.
-    async fn look(&mut self) -> Option<Seen> {
-        let product = self.observer.watched.unit.as_deref().map(Product::named);
-        let port = match self.way {
-            Way::Tcp(to) | Way::Udp(to) if is_here(to.ip()) => Some(to.port()),
-            Way::AdminSocket if product == Some(Product::Haproxy) => None,
-            Way::Tcp(_) | Way::Udp(_) | Way::AdminSocket => return None,
+    async fn look(&mut self, depth: Depth) -> Option<Seen> {
+        let is_local = match self.config.what.target() {
+            Some(to) => is_here(to.ip()),
+            None => self.observer.watched.product() == Product::Haproxy,
         };
+        if !is_local {
+            return None;
+        }
 
-        let mut seen = self.observer.look(port, Depth::Always).await.ok()?;
-        seen.look.is_unanswered = !matches!(self.way, Way::Tcp(_));
+        let mut seen = self.observer.look(self.port(), depth).await.ok()?;
+        seen.look.is_unanswered = matches!(self.config.what, Probe::Dns(_) | Probe::Haproxy { .. });
         Some(seen)
+    }
+
+    /// Returns why a request that has `waited` in vain is no failure.
+    fn explain_silence(&mut self, mut seen: Seen, waited: Duration) -> Option<&'static str> {
+        let excuse = self.excuse(&seen);
+        let Observer { progress, watched, .. } = &mut self.observer;
+        let finding = progress.judge(&seen.look, watched.times);
+        if finding == Finding::Hung && seen.obstacle.is_none() {
+            self.clues.sign = Some(Sign::Hung);
+            return None;
+        }
+
+        if let Excuse::WhileServing(Some(port)) = excuse {
+            seen.look.connections.retain(|one| one.side != Side::Accepted || one.port == port);
+        }
+        let is_excused = match excuse {
+            Excuse::Never => false,
+            Excuse::WhileServing(_) => progress.excuses_silence(&seen.look, waited),
+            Excuse::UnlessHung => true,
+        };
+        if !is_excused {
+            return None;
+        }
+
+        let (sign, why) = match finding {
+            Finding::Full => (Sign::Full, FULL),
+            Finding::Slow => (Sign::Slow, BUSY),
+            Finding::Stalled => (Sign::Stalled, BUSY),
+            Finding::Working | Finding::Hung => (Sign::Waiting, BUSY),
+        };
+        self.clues.sign = Some(sign);
+        Some(why)
+    }
+
+    /// Why a request that was refused, or has got a wrong answer, is given time.
+    fn grace(&self, seen: &Seen) -> Option<Grace> {
+        // Any other port may be that of an application.
+        let lacks_own_port = seen.lacks_port && self.port() == self.observer.watched.port;
+        let is_closed = lacks_own_port || seen.look.listeners.is_empty();
+
+        if is_closed && !self.is_strict() && !self.is_of_database() {
+            Some(Grace::Reload)
+        } else {
+            (self.excuse(seen) == Excuse::UnlessHung).then_some(Grace::Servers)
+        }
     }
 }
 
 impl Kind for SecondLook {
     async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
         let result = self.check.boxed_probe(limit).await;
+        let has_timed_out = limit.over.is_elapsed();
 
         // These two signs are only suspicions, which the look confirms or refutes.
-        let sign = self.check.dyn_sign();
-        let may_be_full = sign == Some(Sign::Full);
-        let may_be_old_socket = sign == Some(Sign::PortGone);
-        self.sign = if may_be_full || may_be_old_socket { None } else { sign };
+        self.clues = self.check.dyn_clues();
+        let may_be_full = self.clues.sign.take_if(|sign| *sign == Sign::Full).is_some();
+        let may_be_old_socket = self.clues.sign.take_if(|sign| *sign == Sign::PortGone).is_some();
 
-        if let Err(ProbeError::Failed(why)) = &result
-            && may_be_old_socket
-            && self.is_listening().await
-        {
+        let has_failed = matches!(result, Err(ProbeError::Failed(_)));
+        let is_worth_look = has_failed && (may_be_full || self.observer.watched.unit.is_some());
+        let depth = if has_timed_out || may_be_full { Depth::Always } else { Depth::Never };
+        let seen = if is_worth_look { self.look(depth).await } else { None };
+        if seen.is_none() || !has_timed_out {
+            self.observer.progress = Progress::default();
+        }
+        let (Some(seen), Err(why)) = (seen, &result) else { return result };
+
+        if has_timed_out {
+            return self.explain_silence(seen, limit.time).map_or(result, |why| Ok(why.to_owned()));
+        }
+        // A web server that closes a connection has shown that it runs.
+        if may_be_full && seen.look.accepted() > 0 {
+            self.clues.sign = Some(Sign::Full);
+            return Ok(FULL.to_owned());
+        }
+        if may_be_old_socket && !seen.look.listeners.is_empty() {
             return Err(ProbeError::Unknown(format!("{why}, although HAProxy runs")));
         }
 
-        let has_timed_out = matches!(result, Err(ProbeError::Failed(_))) && limit.over.is_elapsed();
-        let may_hang = has_timed_out && self.observer.watched.unit.is_some();
-        let seen = if may_be_full || may_hang { self.look().await } else { None };
-        let Some(Seen { look, obstacle, .. }) = seen else {
-            self.observer.progress = Progress::default();
-            return result;
-        };
-
-        let Observer { progress, watched, .. } = &mut self.observer;
-        if progress.judge(&look, watched.times) == Finding::Hung && obstacle.is_none() {
-            self.sign = Some(Sign::Hung);
-        }
-
-        // A web server that closes a connection has shown that it runs.
-        let serves = if has_timed_out {
-            let is_own_socket = may_be_full || obstacle.is_none();
-            is_own_socket && self.witness.is_served(progress, look, limit.time)
-        } else {
-            look.accepted() > 0
-        };
-        if serves && matches!(self.way, Way::AdminSocket) {
-            self.sign = Some(Sign::Slow);
-            return Ok("HAProxy serves clients, but is too busy to answer at its socket".to_owned());
-        }
-        if serves {
-            self.sign = Some(Sign::Full);
-            return Ok("the proxy seems to be full: it leaves new clients unanswered".to_owned());
-        }
+        self.clues.grace = self.grace(&seen);
         result
     }
 
@@ -164,7 +174,7 @@ impl Kind for SecondLook {
         self.observer.watched.clone_from(watched);
     }
 
-    fn sign(&self) -> Option<Sign> {
-        self.sign
+    fn clues(&self) -> Clues {
+        self.clues.clone()
     }
 }

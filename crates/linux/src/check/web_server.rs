@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use vipd_core::health::progress::Sign;
+use vipd_core::health::progress::{Clues, Sign};
 
 use crate::client::dial::reset_on_close;
 
@@ -41,7 +41,7 @@ impl Kind for WebServer {
         }
     }
 
-    fn sign(&self) -> Option<Sign> {
-        self.is_unanswered.then_some(Sign::Full)
+    fn clues(&self) -> Clues {
+        Clues { sign: self.is_unanswered.then_some(Sign::Full), ..Clues::default() }
     }
 }

@@ -19,5 +19,6 @@ pub mod tcp_counters;
 pub mod test_frames;
 pub mod tickle;
 pub mod transfer;
+pub mod unix_sessions;
 pub mod vrf;
 pub mod worker;

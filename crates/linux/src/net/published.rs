@@ -19,14 +19,19 @@ pub fn connections(addresses: &[IpAddr]) -> io::Result<Vec<Connection>> {
     if !conntrack::is_in_use() {
         return Ok(Vec::new());
     }
-    let bridges = getifaddrs()?.filter(|address| is_of_engine(&address.interface_name));
-    let networks: Vec<Net> = bridges.filter_map(|address| network(&address)).collect();
+    let networks = container_networks()?;
     if networks.is_empty() {
         return Ok(Vec::new());
     }
     let mut all = conntrack::redirected(addresses)?;
     all.retain(|one| networks.iter().any(|network| network.contains(one.target)));
     Ok(all.into_iter().map(|one| one.connection).collect())
+}
+
+/// The networks of this host's containers.
+pub(super) fn container_networks() -> io::Result<Vec<Net>> {
+    let bridges = getifaddrs()?.filter(|address| is_of_engine(&address.interface_name));
+    Ok(bridges.filter_map(|address| network(&address)).collect())
 }
 
 /// Whether an interface has a name that Docker or Podman gives to its bridges.

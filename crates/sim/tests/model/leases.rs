@@ -332,7 +332,7 @@ impl Scene {
                 | Action::ListPorts
                 | Action::Drain(..)
                 | Action::CountConnections(_)
-                | Action::LookAtClients(..)
+                | Action::AwaitClient(..)
                 | Action::RunAgents(_)
                 | Action::Bgp(..)
                 | Action::Routed(_)

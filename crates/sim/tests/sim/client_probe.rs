@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use vipd_core::monitoring::status::{Cause, Severity};
-use vipd_core::node::event::Event;
 use vipd_core::node::event::decisions::{About, Topic};
+use vipd_core::node::event::{Event, ProbeEvent};
+use vipd_formats::types::GroupId;
 use vipd_sim::client_network::Drops;
 use vipd_sim::world::{Fault, World, others};
 use vipd_sim::{order, parse};
@@ -118,6 +119,40 @@ fn a_silent_port_is_not_blamed_on_the_firewall_alone() {
 
     let (_, text) = alarm(&world, 1).unwrap();
     assert!(text.contains("the proxy on lb1 is full, or its firewall"), "{text}");
+}
+
+#[test]
+fn a_port_that_is_silent_for_the_backups_moves_nothing_if_a_new_client_has_come_since() {
+    for safety in SAFETIES {
+        let mut world = started_in(
+            1,
+            ", lease = '3s'",
+            &format!("{ADDRESS}interval = '1s'\n{safety}{CHECK}"),
+            |_| {},
+        );
+        let client =
+            || Event::ClientProbe(ProbeEvent::NewClient(GroupId(0), [192, 0, 2, 9].into()));
+
+        world.clients_network.firewalls[0] = Drops::Tcp;
+        assert_stays(&mut world, 3 * S);
+        world.step(0, client());
+        assert_stays(&mut world, 60 * S);
+        for host in 0..3 {
+            let (severity, text) = alarm(&world, host).unwrap();
+            assert!(
+                severity == Severity::Warn && text.contains("New clients have got through"),
+                "{text}"
+            );
+        }
+
+        // A client of an earlier silence, or of none, proves nothing.
+        world.clients_network.firewalls[0] = Drops::Nothing;
+        assert_stays(&mut world, 5 * S);
+        world.step(0, client());
+        assert_stays(&mut world, 2 * S);
+        world.clients_network.firewalls[0] = Drops::Tcp;
+        world.run_until(8 * S, |world| world.holder() == Some(1));
+    }
 }
 
 #[test]

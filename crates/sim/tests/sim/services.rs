@@ -96,8 +96,7 @@ fn a_primary_without_an_answer_serves_until_there_is_another_one() {
             passed: None,
             verdict: None,
             found,
-            silent_since: None,
-            sign: None,
+            ..CheckResult::default()
         };
         world.step(0, Event::CheckResult(silence));
         let held = world.held;

@@ -157,8 +157,7 @@ impl Speaker {
                 passed: verdict,
                 verdict,
                 found,
-                silent_since: None,
-                sign: None,
+                ..CheckResult::default()
             }
         })
     }

@@ -12,12 +12,11 @@ use std::time::Duration;
 
 use vipd_formats::config::Attach;
 use vipd_formats::types::{GroupId, Instant};
-use vipd_formats::wire::peer::decisions::Text;
-use vipd_formats::wire::peer::health::CheckHealth;
-use vipd_formats::wire::peer::{Payload, name_hash};
+use vipd_formats::wire::peer::Payload;
+use vipd_formats::wire::peer::fact::Fact;
 
 use crate::health::check::CheckResult;
-use crate::health::peers::{PeerHealth, attached_check};
+use crate::health::peers::PeerHealth;
 use crate::monitoring::message::Cloud;
 use crate::monitoring::status::{Condition, GroupStatus};
 use crate::node::event::Action;
@@ -125,20 +124,14 @@ impl Attachments {
             passed: Some(passed),
             verdict: this.schedule.verdict(),
             found: found.into(),
-            silent_since: None,
-            sign: None,
+            ..CheckResult::default()
         })
     }
 
     /// Tells the other nodes which groups are attached here.
     pub(crate) fn entries(&self) -> impl Iterator<Item = Payload> {
         self.groups.values().map(|of| {
-            Payload::CheckHealth(CheckHealth {
-                check: name_hash(&attached_check(&of.name)),
-                verdict: of.schedule.is_attached(),
-                since: Duration::ZERO,
-                words: Text::new(""),
-            })
+            Fact::Attached { group: &of.name }.entry(of.schedule.is_attached(), Duration::ZERO, "")
         })
     }
 
@@ -155,8 +148,7 @@ impl Attachments {
             if holder == host.me() {
                 return this.schedule.is_attached();
             }
-            let wanted = attached_check(&this.name);
-            peers.checks(now, holder).find(|(name, ..)| *name == wanted)?.1.verdict
+            peers.fact(now, holder, Fact::Attached { group: &this.name })?.verdict
         });
         if let (Some(holder), Some(false)) = (&status.active, attached) {
             let since = status.served_since.unwrap_or(status.since);

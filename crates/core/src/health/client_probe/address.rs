@@ -150,7 +150,8 @@ impl WatchedAddress {
     ) {
         let is_round = is_round || self.is_confirming();
         let is_worthwhile = self.asked.rounds.is_multiple_of(RARELY) || self.asked.is_silent;
-        let (echoes, connects) = (self.any(|p| p.echo), self.any(|p| p.tcp));
+        let echoes = self.any(|p| p.echo);
+        let connects = self.any(|p| p.tcp);
         self.ask_neighbour(now, target, network, is_round, arp, out);
         let Questions { mac, echo, tcp, rounds, turn, arp, .. } = &mut self.asked;
         // While the question by ARP waits for its turn, the holder's own card is the best guess.
@@ -186,7 +187,8 @@ impl WatchedAddress {
         let proven = self.proven.get(&target.holder).copied().unwrap_or_default();
         let lacks_answer = self.is_open() || self.asked.is_silent;
         let asked = &mut self.asked;
-        let (ping, before) = (asked.ping(proven), asked.arp);
+        let ping = asked.ping(proven);
+        let before = asked.arp;
         if is_round || asked.neighbour.is_open() || (before.is_some() && ping == Ping::Missed) {
             // Another card may have the address now, and answers only a question to all.
             let mac = asked.mac.filter(|_| !asked.neighbour.is_pending() && ping != Ping::Missed);
@@ -220,7 +222,8 @@ impl WatchedAddress {
         if self.proven.len() >= MAX_HOLDERS && !self.proven.contains_key(&target.holder) {
             self.proven.pop_first();
         }
-        let (proven, asked) = (self.proven.entry(target.holder).or_default(), &mut self.asked);
+        let proven = self.proven.entry(target.holder).or_default();
+        let asked = &mut self.asked;
         let is_neighbour = matches!(answer, Answer::Neighbour(_));
         asked.is_neighbour_last = is_neighbour && asked.echo.is_pending() && asked.tcp.is_pending();
         let was_silent = asked.echo.is_late() && asked.tcp.is_late();

@@ -10,6 +10,7 @@ use std::time::Duration;
 use vipd_formats::config::Run;
 use vipd_formats::types::{Instant, VoterIx, Voters};
 use vipd_formats::wire::client_probe::Answer;
+use vipd_formats::wire::peer::fact::Fact;
 use vipd_formats::wire::peer::notice::{MAX_PORTS, NoticeEntry, Reply};
 use vipd_formats::wire::peer::{Entry, Payload, name_hash};
 
@@ -126,7 +127,7 @@ impl Comparison {
         for (place, port) in replies.iter_mut().zip(&self.own_ports) {
             *place = (*port, Reply::Accepted);
         }
-        NoticeEntry::Ports { group: own_ports_hash(group), node: me, replies }
+        NoticeEntry::Ports { group: Fact::OwnPorts { group }.id(), node: me, replies }
     }
 
     /// The ports that another node compares.
@@ -325,14 +326,9 @@ impl ClientProbe {
             };
             if group == probe.lookout.group() {
                 probe.comparison.reports.insert((name_hash(from), node), (replies, now));
-            } else if group == own_ports_hash(name) {
+            } else if group == (Fact::OwnPorts { group: name }).id() {
                 probe.comparison.set_ports_of(node, &replies);
             }
         }
     }
-}
-
-/// A node lists its own ports as replies for a group that does not exist, so older releases ignore them.
-fn own_ports_hash(group: &str) -> u64 {
-    name_hash(&format!("ports {group}"))
 }

@@ -55,7 +55,8 @@ pub(super) fn plan(
 ) {
     networks.retain(|index, _| interfaces.contains_key(index));
     let me = &host.config().nodes[host.me().index()];
-    let (node, is_of_node) = (me.address, |ip| me.address_of(Family::of(ip)) == Some(ip));
+    let node = me.address;
+    let is_of_node = |ip| me.address_of(Family::of(ip)) == Some(ip);
     for (&index, &key) in interfaces {
         let own =
             host.links.on(index).filter(|a| !a.ours && kernel.group_of_address(a.ip).is_none());

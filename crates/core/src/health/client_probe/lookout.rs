@@ -176,7 +176,8 @@ impl Lookout {
         arp: &mut ArpBudget,
         out: &mut Vec<Action>,
     ) -> bool {
-        (self.asked_at, self.has_news) = (now, false);
+        self.asked_at = now;
+        self.has_news = false;
         let (Some(holder), Some(first)) = (self.holder, self.first) else { return false };
         let mut worst = (Finding::CannotAsk, Reach::Nothing, first);
         for &(ip, index) in &self.sample {

@@ -5,7 +5,7 @@
 //! address on the clients' network, and tells the other hosts what it finds.
 //!
 //! A backup only reports. If all backups that can judge agree, the holder counts itself as unfit, and
-//! the rules for a failed check do the rest. So the probe never takes a lease away and never fences.
+//! the rules for a failed check do the rest, unless new clients still arrive on that port. So the probe never takes a lease away and never fences.
 //!
 //! | file | job |
 //! |---|---|
@@ -39,7 +39,7 @@ use std::time::Duration;
 
 use vipd_formats::config;
 use vipd_formats::types::{GroupId, IfIndex, Instant, VoterIx};
-use vipd_formats::wire::peer::client_probe::{Presence, ProbeReport};
+use vipd_formats::wire::peer::client_probe::{Finding, Presence, ProbeReport, Reach, Sighting};
 use vipd_formats::wire::peer::{Entry, Message, Payload, name_hash};
 
 use crate::addresses::kernel::Kernel;
@@ -95,6 +95,19 @@ struct GroupProbe {
     is_logged: bool,
 }
 
+impl GroupProbe {
+    /// The sighting with which a holder contradicts the backups, because it gets new clients.
+    fn own_clients(&self, host: &Host) -> Option<Sighting> {
+        Some(Sighting {
+            address: self.reachability.open_to_clients()?,
+            group: self.lookout.group(),
+            holder: name_hash(host.name()),
+            finding: Finding::Answered,
+            reach: Reach::Port,
+        })
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct ClientProbe {
     /// Since when this host receives answers. Until then it asks nothing.
@@ -137,7 +150,8 @@ impl ClientProbe {
     ) -> bool {
         match event {
             ProbeEvent::Opened(Ok(())) => {
-                (self.started, self.failure) = (Some(now), None);
+                self.started = Some(now);
+                self.failure = None;
                 self.reload(host, now);
             }
             ProbeEvent::Opened(Err(why)) => self.failure = Some(why),
@@ -157,6 +171,10 @@ impl ClientProbe {
                     let ports = host.groups().get(id).and_then(|group| all.get(&group.config.name));
                     probe.comparison.set_own_ports(ports.map_or(&[], Vec::as_slice));
                 }
+            }
+            ProbeEvent::NewClient(id, address) => {
+                self.groups.entry(id).and_modify(|probe| probe.reachability.record_client(address));
+                self.has_news = true;
             }
             ProbeEvent::Ports(ports) => {
                 self.groups.values_mut().for_each(|group| group.lookout.set_listening(&ports));
@@ -203,13 +221,15 @@ impl ClientProbe {
             group.lookout.configure(port, |ip| addresses.contains(ip));
             self.groups.insert(*id, group);
         }
-        (self.round_at, self.has_news) = (now, true);
+        self.round_at = now;
+        self.has_news = true;
     }
 
     /// Interfaces may have come or gone. What was known about the network of one that goes is void.
     pub(crate) fn follow_links(&mut self, host: &Host, now: Instant) {
         if !layout::interfaces(host, self.groups.keys().copied()).keys().eq(self.networks.keys()) {
-            (self.round_at, self.has_news) = (now, true);
+            self.round_at = now;
+            self.has_news = true;
         }
     }
 
@@ -319,7 +339,11 @@ impl ClientProbe {
         for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.ask_holder(host, now, id, arp, out);
         }
+
         let has_changed = self.update_limits(host, now, &footings, out);
+        for sighting in self.groups.values().filter_map(|probe| probe.own_clients(host)) {
+            tell_voters(host, sighting, out);
+        }
         self.schedule();
         self.update_surroundings(host, now) || has_changed
     }
@@ -355,7 +379,8 @@ impl ClientProbe {
         // A fault of the holder usually hits all its groups.
         let has_doubt = self.groups.values().any(|group| group.lookout.has_doubt());
 
-        let (mut at, mut asked) = (now, 0_usize);
+        let mut at = now;
+        let mut asked = 0_usize;
         for (place, (id, group)) in self.groups.iter_mut().enumerate() {
             let has_turn = has_doubt || place / MAX_GROUPS == turn;
             group.is_resting = !has_turn && group.lookout.may_rest();
@@ -475,7 +500,8 @@ impl ClientProbe {
         // A draining host has the addresses itself, so it ignores the holder's ARP requests.
         let can_judge = !differs && !group.is_draining();
         let holder = host.active_node(now, group).filter(|name| name != host.name() && can_judge);
-        let (hash, lookout) = (holder.as_deref().map(name_hash), &mut probe.lookout);
+        let hash = holder.as_deref().map(name_hash);
+        let lookout = &mut probe.lookout;
         let is_new_holder = lookout.set_holder(hash);
         let is_round = probe.round_at.take_if(|at| now >= *at).is_some() || is_new_holder;
         let is_asking = is_new_holder || is_round && !probe.is_resting;
@@ -501,16 +527,15 @@ impl ClientProbe {
         let (Some(holder), Some(own)) = (holder, lookout.own(host, now)) else { return };
         let is_silent = own.sighting.finding.is_silent();
         if is_round || is_new || is_silent {
-            // A witness shows it in its status.
-            let voters = VoterIx::all().take(host.config().voters().count());
-            let others = voters.filter(|to| *to != host.me() && host.config().has_channel());
-            out.extend(others.map(|to| send(to, ProbeReport::Sighting(own.sighting))));
+            tell_voters(host, own.sighting, out);
         }
         let rest = host.config().patience(&group.config).saturating_sub(question::PATIENCE);
         if is_silent && !probe.is_logged && now >= own.since + rest {
             probe.is_logged = true;
-            let (name, backups) = (&*group.config.name, &[own.node]);
-            let (port, outcome) = (host.config().client_port(name), Outcome::Open);
+            let name = &*group.config.name;
+            let backups = &[own.node];
+            let port = host.config().client_port(name);
+            let outcome = Outcome::Open;
             let fact = Probe::Unanswered {
                 holder: &holder,
                 backups,
@@ -530,7 +555,8 @@ impl ClientProbe {
         footings: &BTreeMap<IfIndex, Footing>,
         out: &mut Vec<Action>,
     ) -> bool {
-        let (me, mut changed) = (name_hash(host.name()), Vec::new());
+        let me = name_hash(host.name());
+        let mut changed = Vec::new();
         for (id, group) in host.groups() {
             let limits = self.groups.get_mut(id).map(|probe| {
                 let own = probe.lookout.own(host, now);
@@ -543,13 +569,16 @@ impl ClientProbe {
                     port.is_some_and(|port| probe.comparison.is_closed_elsewhere(port));
 
                 let mut limits = probe.reachability.update(now, (group, port), &all, &situation);
+                if let Some(address) = probe.reachability.take_watch(now).zip(port) {
+                    out.push(Action::AwaitClient(*id, address.into()));
+                }
                 if probe.comparison.confirmed(now).any(|((node, _), _)| *node == me) {
                     limits.flaw = limits.flaw.or(Some(Standing::PortClosed));
                 }
                 limits
             });
             let limits = limits.unwrap_or_default();
-            if limits != *group.fitness.client_limits() {
+            if limits != group.fitness.client_limits {
                 changed.push((*id, limits));
             }
         }
@@ -569,6 +598,13 @@ impl ClientProbe {
         let round = (!self.groups.is_empty()).then_some(self.round_at);
         self.due = groups.chain(networks).chain([round]).flatten().min();
     }
+}
+
+/// A witness shows it in its status.
+fn tell_voters(host: &Host, sighting: Sighting, out: &mut Vec<Action>) {
+    let voters = VoterIx::all().take(host.config().voters().count());
+    let others = voters.filter(|to| *to != host.me() && host.config().has_channel());
+    out.extend(others.map(|to| send(to, ProbeReport::Sighting(sighting))));
 }
 
 fn send(to: VoterIx, report: ProbeReport) -> Action {

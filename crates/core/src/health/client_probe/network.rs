@@ -38,7 +38,8 @@ struct Machine {
 
 impl Machine {
     fn new(ip: IpAddr, name: Option<u64>) -> Self {
-        let (neighbour, echo) = (Question::default(), Question::default());
+        let neighbour = Question::default();
+        let echo = Question::default();
         Self {
             ip,
             name,
@@ -77,7 +78,8 @@ pub(super) struct Network {
 
 impl Network {
     pub(super) fn new(now: Instant, index: IfIndex, key: IpAddr, node: IpAddr) -> Self {
-        let (own, machines) = (Vec::new(), Vec::new());
+        let own = Vec::new();
+        let machines = Vec::new();
         Self {
             index,
             since: now,
@@ -97,7 +99,9 @@ impl Network {
     }
 
     pub(super) fn configure(&mut self, key: IpAddr, node: IpAddr, own: Vec<KernelAddress>) {
-        (self.key, self.node, self.own) = (key, node, own);
+        self.key = key;
+        self.node = node;
+        self.own = own;
     }
 
     // ---- packets ----

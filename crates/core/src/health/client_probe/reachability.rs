@@ -1,14 +1,17 @@
 //! What follows for this host: whether it counts as unfit for a group, and whether it may preempt.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use vipd_formats::types::Instant;
-use vipd_formats::wire::peer::client_probe::{Finding, Reach};
+use vipd_formats::wire::peer::client_probe::{Finding, Reach, Sighting};
 
 use crate::health::check::CheckState;
 use crate::health::fitness::{ClientFault, ClientLimits, Hold};
 use crate::health::standing::Standing;
 use crate::monitoring::message;
+use crate::node::event::CLIENT_WATCH_TIME;
 use crate::node::group::Group;
 
 use super::question::{INTERVAL, PATIENCE, RETRY};
@@ -64,6 +67,11 @@ pub(super) struct Reachability {
     suspicion: Option<Suspicion>,
     /// The backups agree that this holder answers, but not on the service's port.
     lacks_port: bool,
+    /// An address whose port is silent for a backup, and may still be open to clients.
+    silent: Option<IpAddr>,
+    watched_until: Instant,
+    /// The addresses that have had a new client since their port fell silent.
+    with_clients: BTreeSet<IpAddr>,
     fault: Option<Fault>,
     /// When the last fault began, and how many came shortly before it.
     last_fault: Option<(Instant, u32)>,
@@ -88,6 +96,24 @@ impl Reachability {
         self.lacks_port && self.fault.is_none()
     }
 
+    /// An address whose port is silent only for the backups.
+    pub(super) fn open_to_clients(&self) -> Option<IpAddr> {
+        self.silent.filter(|address| self.with_clients.contains(address))
+    }
+
+    /// The address at which to watch for a new client from now on.
+    pub(super) fn take_watch(&mut self, now: Instant) -> Option<IpAddr> {
+        let address = self
+            .silent
+            .filter(|_| now >= self.watched_until && self.open_to_clients().is_none())?;
+        self.watched_until = now + CLIENT_WATCH_TIME;
+        Some(address)
+    }
+
+    pub(super) fn record_client(&mut self, address: IpAddr) {
+        self.with_clients.insert(address);
+    }
+
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.suspicion?.certain_at
     }
@@ -95,12 +121,19 @@ impl Reachability {
     /// A pause has ended. Findings count again when everybody has had the time to ask anew.
     pub(super) fn distrust(&mut self, now: Instant) {
         self.trusted_from = now + INTERVAL + PATIENCE;
-        (self.suspicion, self.isolated_since) = (None, None);
+        self.suspicion = None;
+        self.isolated_since = None;
     }
 
     /// An operator says that this host is repaired.
     pub(super) fn forgive(&mut self) {
-        (self.fault, self.last_fault, self.is_in_doubt) = (None, None, false);
+        self.end_fault();
+        self.last_fault = None;
+    }
+
+    fn end_fault(&mut self) {
+        self.fault = None;
+        self.is_in_doubt = false;
     }
 
     /// Takes the sightings of the current holder, which may be this host.
@@ -112,12 +145,19 @@ impl Reachability {
         situation: &Situation<'_>,
     ) -> ClientLimits {
         self.lacks_port = false;
+        self.silent = None;
+        if !group.is_active() || reports::gets_further(sightings, Reach::Ip) {
+            self.with_clients.clear();
+            self.watched_until = now;
+        }
+
         if group.is_active() {
             self.judge_as_holder(now, (group, port), sightings, situation);
         } else {
             self.suspicion = None;
         }
         self.follow_link(now, group, situation);
+
         let pause = self.pause();
         if let Some(fault) = &mut self.fault {
             // While the next holder does not answer either, all hosts may share the cause. Then each
@@ -128,6 +168,7 @@ impl Reachability {
             }
         }
         self.fault.take_if(|fault| now >= fault.ends_at);
+
         let unheard = situation.unheard.map(|name| Hold::Unheard(name.to_owned()));
         let is_port_gone = self.lacks_port && situation.is_port_closed_elsewhere;
         ClientLimits {
@@ -154,32 +195,40 @@ impl Reachability {
         if !group.addresses.all_present() {
             self.trusted_from = now + INTERVAL + PATIENCE;
         }
+
         // The backups may have a file with other addresses.
         let counts = |seen: &&Seen<'_>| {
             seen.sighting.finding != Finding::Lost
                 || (seen.at >= self.trusted_from && group.addresses.has(seen.sighting.address))
         };
         let sightings: Vec<_> = sightings.iter().filter(counts).copied().collect();
-        let Some(loss) = reports::agreed_loss(&sightings) else {
-            let reach = self.fault.as_ref().map_or(Reach::Neighbour, |fault| fault.reach);
-            if reports::gets_further(&sightings, reach) {
-                (self.fault, self.is_in_doubt) = (None, false);
-            }
-            return;
-        };
+        let loss = reports::agreed_loss(&sightings);
 
         // A full proxy also leaves the probe's SYN unanswered. Its check shows that, and sees it end.
         let checks = group.health.checks();
-        let is_starting = checks.iter().any(CheckState::is_idle);
-        let is_crowded = group.standing().is_crowded() || group.health.may_be_overloaded();
-        let is_seen_here = loss.reach >= Reach::Neighbour && (is_starting || is_crowded);
+        let is_busy = checks.iter().any(CheckState::is_idle) || group.health.may_be_overloaded();
+        if port.is_some() && !is_busy && !reports::gets_further(&sightings, Reach::Ip) {
+            let mut all = loss.into_iter().chain(sightings.iter().map(|seen| seen.sighting));
+            let lacks_answer =
+                |one: &Sighting| one.finding.is_silent() && one.reach >= Reach::Neighbour;
+            self.silent = all.find(lacks_answer).map(|one| one.address);
+        }
 
+        let reach = self.fault.as_ref().map_or(Reach::Neighbour, |fault| fault.reach);
+        let is_answered = loss.is_none() && reports::gets_further(&sightings, reach);
+        if is_answered || self.open_to_clients().is_some() {
+            return self.end_fault();
+        }
+        let Some(loss) = loss else { return };
+
+        let is_seen_here = loss.reach >= Reach::Neighbour && is_busy;
         self.lacks_port = loss.reach == Reach::Ip && port.is_some() && !is_seen_here;
         let is_shared = situation.is_port_closed_elsewhere || checks.iter().any(|k| k.is_outdated);
         let is_explained = is_seen_here || (self.lacks_port && is_shared);
         if self.fault.is_some() || group.is_in_maintenance() || is_explained {
             return;
         }
+
         let judges = sightings.iter().filter(|seen| seen.sighting.finding == Finding::Lost);
         let Suspicion { since, mut certain_at } =
             suspicion.unwrap_or(Suspicion { since: now, certain_at: None });
@@ -192,8 +241,10 @@ impl Reachability {
             self.suspicion = Some(Suspicion { since, certain_at });
             return;
         }
+
         let relapse = self.last_fault.filter(|(at, _)| now < *at + FORGOTTEN);
         self.last_fault = Some((now, relapse.map_or(0, |(_, relapses)| relapses + 1)));
+
         let judges: Vec<_> = judges.map(|seen| seen.node).collect();
         let why = message::client_fault(loss, port, &judges);
         let standing =
@@ -201,7 +252,8 @@ impl Reachability {
         let found =
             ClientFault { why, standing, down_since: since.before(PATIENCE + INTERVAL / 2) };
         self.fault = Some(Fault { found, reach: loss.reach, ends_at: now + self.pause() });
-        (self.is_in_doubt, self.was_isolated) = (true, false);
+        self.is_in_doubt = true;
+        self.was_isolated = false;
     }
 
     fn follow_link(&mut self, now: Instant, group: &Group, situation: &Situation<'_>) {
@@ -210,11 +262,12 @@ impl Reachability {
             // A holder waits until the backups get answers again.
             self.was_isolated = false;
             if !group.is_active() {
-                (self.fault, self.is_in_doubt) = (None, false);
+                self.end_fault();
             }
         }
         let Some((interface, true)) = situation.isolated else {
-            (self.isolated_since, self.cut_off) = (None, None);
+            self.isolated_since = None;
+            self.cut_off = None;
             return;
         };
         let since = *self.isolated_since.get_or_insert(now);

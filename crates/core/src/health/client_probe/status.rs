@@ -24,9 +24,12 @@ impl ClientProbe {
         let is_on = config.groups.iter().any(|g| g.name == status.name && config.probes(g));
         let Some(holder) = status.active.as_deref().filter(|_| is_on) else { return };
         let group = name_hash(&status.name);
-        let mut lookouts = self.groups.values().map(|probe| &probe.lookout);
-        let own = lookouts.find(|one| one.group() == group).and_then(|one| one.own(host, now));
+        let probe = self.groups.values().find(|probe| probe.lookout.group() == group);
+        let own = probe.and_then(|probe| probe.lookout.own(host, now));
         let all = self.reports.with(own, now, group, name_hash(holder));
+        let has_clients = all.iter().any(|seen| seen.node == holder)
+            || probe.is_some_and(|probe| probe.own_clients(host).is_some());
+
         let port = config.client_port(&status.name);
         let backups = config.nodes.iter().map(|node| node.name.as_str());
         let backups = backups.filter(|node| *node != holder && self.is_in_use(host));
@@ -34,7 +37,7 @@ impl ClientProbe {
             .map(|node| {
                 let seen = all.iter().find(|seen| seen.node == node).map(|seen| seen.sighting);
                 let finding = seen.map(|seen| seen.finding);
-                let is_known = finding >= Some(Finding::Answered);
+                let is_known = finding >= Some(Finding::Answered) && !has_clients;
                 let found = match (&self.failure, seen) {
                     (Some(why), _) if node == host.name() => format!("cannot ask: {why}"),
                     (_, Some(seen)) => message::sighting(seen, holder, port),
@@ -43,7 +46,7 @@ impl ClientProbe {
                 ProbeStatus {
                     node: node.to_owned(),
                     answered: is_known.then_some(finding == Some(Finding::Answered)),
-                    judges: matches!(finding, Some(Finding::Answered | Finding::Lost)),
+                    judges: is_known && matches!(finding, Some(Finding::Answered | Finding::Lost)),
                     found,
                 }
             })
@@ -59,7 +62,9 @@ impl ClientProbe {
         let virtual_mac = config.groups.iter().any(|g| g.name == status.name && g.virtual_mac);
         let is_port_gone =
             |node: &CandidateStatus| node.standing == Some(Standing::PortGone.into());
-        let if_agreed = if status.candidates.iter().any(|node| node.holds && is_port_gone(node)) {
+        let if_agreed = if has_clients {
+            Outcome::OpenToClients
+        } else if status.candidates.iter().any(|node| node.holds && is_port_gone(node)) {
             Outcome::Shared
         } else if config.has_channel() {
             Outcome::Agreed
@@ -119,7 +124,7 @@ impl ClientProbe {
 
     /// The conditions for what keeps this host from taking a group.
     pub(crate) fn conditions(&self, now: Instant, group: &Group) -> Vec<Condition> {
-        let limits = group.fitness.client_limits();
+        let limits = &group.fitness.client_limits;
         let mut all = Vec::new();
         if let Some(fault) = &limits.fault {
             let fact =
@@ -156,6 +161,7 @@ fn unanswered(
     let silent: Vec<_> = all.iter().filter(|seen| seen.sighting.finding.is_silent()).collect();
     let worst = silent.iter().max_by_key(|seen| seen.sighting.finding)?.sighting;
     let outcome = match reports::agreed_loss(all) {
+        _ if if_agreed == Outcome::OpenToClients => if_agreed,
         Some(loss) if if_agreed == Outcome::Shared && loss.reach < Reach::Ip => Outcome::Agreed,
         Some(_) => if_agreed,
         None if reports::gets_further(all, worst.reach) => Outcome::Disputed,

@@ -115,24 +115,6 @@ impl Look {
         addresses.windows(2).any(|pair| pair[0] == pair[1])
     }
 
-    /// Whether the proxy holds sessions with its servers, and has not passed on a request that has just
-    /// `waited` in vain. That request then stands in its queue, because the servers are at their limit.
-    pub fn queues_requests(&self, waited: Duration) -> bool {
-        let has_sessions = self.on(Side::Accepted).any(|one| one.is_answered)
-            && self.on(Side::Outgoing).any(|one| one.is_answered);
-        let awaits_server = |one: &Connection| one.has_unsent || one.sent_ago < 2 * waited;
-        has_sessions && !self.on(Side::Outgoing).any(awaits_server)
-    }
-
-    /// Whether this may be a reload of Apache: the old workers have left, or finish their requests.
-    pub(super) fn may_be_reload(&self) -> bool {
-        let is_running = |one: &Connection| {
-            one.has_unsent || !one.is_answered || one.received_ago < one.sent_ago
-        };
-        let has_no_worker = self.cpu.is_some() && self.worker_cpu.is_none();
-        self.design == Design::Apache && (has_no_worker || self.on(Side::Accepted).any(is_running))
-    }
-
     pub(super) fn on(&self, side: Side) -> impl Iterator<Item = &Connection> {
         self.connections.iter().filter(move |one| one.side == side)
     }
@@ -151,14 +133,13 @@ impl Look {
         self.limit.is_some_and(|limit| 10 * self.accepted() >= 9 * limit.clamp(1, SAMPLE_SIZE))
     }
 
-    pub(super) fn has_answered_within(&self, time: Duration) -> bool {
-        self.on(Side::Accepted).any(|one| one.is_answered && one.sent_ago < time)
-    }
-
-    /// Whether the proxy has lately accepted a client, written to one, or read from one.
-    pub(super) fn has_served_within(&self, time: Duration) -> bool {
-        let has_read = |one: &Connection| one.unread == 0 && one.received_ago < time;
-        self.on(Side::Accepted).any(|one| one.sent_ago < time || has_read(one))
+    /// Whether clients are served: within this time, the proxy has written to one, or has read from one
+    /// that is not new. To accept a client and read its request is no service yet.
+    pub(super) fn serves_clients(&self, time: Duration) -> bool {
+        self.on(Side::Accepted).any(|one| {
+            let has_read = one.unread == 0 && one.received_ago < time;
+            if one.sent_ago < time { one.is_answered } else { has_read }
+        })
     }
 
     /// Whether the proxy leaves requests or answers unread. Each connection on which it cannot send

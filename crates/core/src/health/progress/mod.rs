@@ -12,7 +12,7 @@ use std::time::Duration;
 use vipd_formats::types::Instant;
 
 pub use look::{Connection, Design, Listener, Look, SAMPLE_SIZE, Side};
-pub use watched::{Sign, Watched};
+pub use watched::{Clues, Grace, Sign, Watched};
 
 /// A proxy that accepts each client within this time is merely busy.
 const BRIEF_WAIT: Duration = Duration::from_secs(1);
@@ -31,7 +31,7 @@ pub enum Finding {
     Full,
     /// Clients wait for no visible reason, but some have been served lately.
     Slow,
-    /// Nobody has been served for long, but its workers may all be waiting for the application.
+    /// Nobody has been accepted for long, but its workers may all be waiting for the application.
     Stalled,
     /// Clients wait, and it serves nobody.
     Hung,
@@ -119,32 +119,38 @@ impl Progress {
         let has_accepted = has_shrunk || (has_run && has_first_left);
         self.stuck_for = if has_accepted { Duration::ZERO } else { self.stuck_for + self.step };
 
-        let has_recovered = has_shrunk || (has_run && look.has_served_within(self.step));
+        let has_recovered = has_shrunk || (has_run && look.serves_clients(self.step));
         if self.finding != Finding::Hung || has_recovered || !self.is_suspicious() {
             self.finding = self.conclude(look, times.patience);
         }
         self.finding
     }
 
-    /// Whether the last look, which is `look`, has found the established clients being served. A request
+    /// Whether the last look, which is `look`, shows that the proxy is only too busy for a request that
     /// has just `waited` in vain.
-    pub fn serves_clients(&self, look: &Look, waited: Duration) -> bool {
+    pub fn excuses_silence(&self, look: &Look, waited: Duration) -> bool {
         // Clients with a steady pace may always be served in the pause between two requests.
-        let lately = waited.max(self.unseen_for);
+        let serves_clients = look.serves_clients(waited.max(self.unseen_for));
         if !self.is_suspicious() {
             // It has accepted the request, so it is not at a limit. It may still be overloaded.
-            return look.has_answered_within(lately);
+            return serves_clients;
         }
 
-        let has_run = self.effort != Effort::None;
+        // After a reload, the old workers go on serving their clients while the new one hangs.
+        let is_deaf = self.finding == Finding::Stalled && look.is_unanswered;
+        if self.finding == Finding::Hung || is_deaf {
+            return false;
+        }
+
         let has_accepted = self.stuck_for < self.step;
-        let is_exchanging = has_accepted || (has_run && look.has_served_within(lately));
+        let is_exchanging = has_accepted || (self.effort != Effort::None && serves_clients);
+        let may_be_reloading = look.design == Design::Apache && self.stuck_for < LONG_WAIT;
 
         let is_only_master =
             look.design == Design::EventDriven && !self.workers_asleep_for.is_zero();
         let is_alive = look.is_at_limit() || (self.effort == Effort::Light && !is_only_master);
         let keeps_up = look.accepted() > 0 && !self.neglects_clients(look) && !look.is_unanswered;
-        self.finding != Finding::Hung && (is_exchanging || (is_alive && keeps_up))
+        is_exchanging || may_be_reloading || (is_alive && keeps_up)
     }
 
     fn conclude(&self, look: &Look, patience: Duration) -> Finding {
@@ -154,10 +160,10 @@ impl Progress {
             return Finding::Full;
         }
 
-        let may_be_reload = look.may_be_reload() && !self.neglects_clients(look);
-        if !is_full
-            && self.hangs(look, if may_be_reload { patience.max(LONG_WAIT) } else { patience })
-        {
+        // A reload of Apache looks like a hang.
+        let hang_time =
+            if look.design == Design::Apache { patience.max(LONG_WAIT) } else { patience };
+        if !is_full && self.hangs(look, hang_time) {
             return Finding::Hung;
         }
 
@@ -165,11 +171,14 @@ impl Progress {
         let is_overflowing = look.listeners.iter().any(|one| one.waiting > one.backlog);
         let is_slow = self.stuck_for >= patience || look.longest_wait() >= BRIEF_WAIT;
         let is_crowded = is_overflowing || (have_clients_waited && is_slow);
+
+        // A worker with a queue of its own may be stuck while the others accept.
+        let others_accept = look.has_separate_queues() && look.serves_clients(LONG_WAIT);
         if !is_crowded {
             Finding::Working
         } else if look.is_at_limit() {
             Finding::Full
-        } else if self.stands_still(look, LONG_WAIT) {
+        } else if self.stuck_for >= LONG_WAIT && !others_accept {
             Finding::Stalled
         } else {
             Finding::Slow
@@ -192,11 +201,8 @@ impl Progress {
             && !look.has_separate_queues()
             && look.neglects_clients(self.stuck_for);
 
-        self.stands_still(look, time) && (spins || do_workers_sleep || is_loop_stuck)
-    }
-
-    fn stands_still(&self, look: &Look, time: Duration) -> bool {
-        self.stuck_for >= time && !look.has_served_within(time)
+        let stands_still = self.stuck_for >= time && !look.serves_clients(time);
+        stands_still && (spins || do_workers_sleep || is_loop_stuck)
     }
 
     fn have_clients_waited(&self, time: Duration) -> bool {

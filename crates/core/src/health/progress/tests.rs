@@ -121,37 +121,38 @@ fn a_helper_that_runs_does_not_hide_an_event_loop_that_leaves_requests_unread() 
 }
 
 #[test]
-fn apache_gets_time_for_a_reload_unless_it_leaves_requests_unread() {
-    let running = Connection { is_answered: false, ..IDLE };
-    let cases: [(Option<Duration>, &[Connection], Finding); 4] = [
-        (None, &[], Finding::Slow),
-        (Some(S), &[running], Finding::Slow),
-        (Some(S), &[running, ASKING], Finding::Hung),
-        (Some(S), &[IDLE], Finding::Hung),
-    ];
-    for (worker_cpu, clients, soon) in cases {
+fn apache_gets_ten_seconds_for_a_reload_and_no_more() {
+    for (worker_cpu, clients) in [(None, &[][..]), (Some(S), &[IDLE]), (Some(S), &[IDLE, ASKING])] {
         let found = findings(|n| Look {
             worker_cpu,
             design: Design::Apache,
             limit: None,
             ..look(n, ASLEEP, clients)
         });
-        assert_eq!((found[3], found[11]), (soon, Finding::Hung), "{clients:?}");
+        assert_eq!((found[9], found[10]), (Finding::Slow, Finding::Hung), "{clients:?}");
     }
 }
 
 #[test]
-fn idle_sessions_excuse_a_timeout_only_if_no_server_is_awaited() {
-    let session = Connection { side: Side::Outgoing, ..IDLE };
-    let passed_on = Connection { sent_ago: S, ..session };
-    let cases: [(&[Connection], bool); 4] = [
-        (&[IDLE, session], true),
-        (&[IDLE, session, BLOCKED], false),
-        (&[IDLE, session, passed_on], false),
-        (&[IDLE], false),
-    ];
-    for (connections, expected) in cases {
-        assert_eq!(look(0, LIGHT, connections).queues_requests(S), expected, "{connections:?}");
+fn old_workers_that_serve_do_not_hide_that_nobody_is_accepted() {
+    let shared = |n| look(n, LIGHT, &[SERVED]);
+    assert_eq!(findings(shared)[11], Finding::Stalled);
+
+    let separate = |n| {
+        let mut look = shared(n);
+        look.listeners.push(Listener { id: 2, waiting: 0, ..look.listeners[0] });
+        look
+    };
+    assert_eq!(findings(separate)[11], Finding::Slow);
+}
+
+#[test]
+fn old_workers_excuse_a_silent_admin_socket_for_ten_seconds() {
+    let mut progress = Progress::default();
+    for second in 0..12 {
+        let look = Look { is_unanswered: true, ..look(second, LIGHT, &[SERVED]) };
+        progress.judge(&look, TIMES);
+        assert_eq!(progress.excuses_silence(&look, S), second < 10, "{second}");
     }
 }
 
@@ -211,7 +212,7 @@ fn a_timeout_is_excused_only_while_established_clients_are_served() {
 
         let second = look(1, cpu, connections);
         progress.judge(&second, TIMES);
-        assert_eq!(progress.serves_clients(&second, S), expected, "{cpu:?} {connections:?}");
+        assert_eq!(progress.excuses_silence(&second, S), expected, "{cpu:?} {connections:?}");
     }
 }
 
@@ -223,7 +224,7 @@ fn a_timeout_is_excused_while_the_queue_moves() {
     let mut second = look(1, LIGHT, &[]);
     second.connections[0].id += 1;
     progress.judge(&second, TIMES);
-    assert!(progress.serves_clients(&second, S));
+    assert!(progress.excuses_silence(&second, S));
 }
 
 #[test]
@@ -236,7 +237,7 @@ fn a_client_that_was_served_between_two_requests_excuses_the_second_one() {
             look.listeners[0].waiting = 0;
 
             progress.judge(&look, TIMES);
-            assert_eq!(progress.serves_clients(&look, waited), second == 1 && is_excused);
+            assert_eq!(progress.excuses_silence(&look, waited), second == 1 && is_excused);
         }
     }
 }
@@ -249,6 +250,6 @@ fn a_proxy_that_accepts_everybody_and_answers_nobody_has_no_excuse() {
 
         let mut progress = Progress::default();
         progress.judge(&look, TIMES);
-        assert_eq!(progress.serves_clients(&look, S), is_answered);
+        assert_eq!(progress.excuses_silence(&look, S), is_answered);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use vipd_formats::config::{Check, Config, Probe, SHORTEST_HANG};
+use vipd_formats::config::{Check, Config, Probe, Product, SHORTEST_HANG};
 use vipd_formats::types::Family;
 
 use super::Times;
@@ -16,14 +16,38 @@ pub enum Sign {
     Full,
     /// It serves clients, and lets new ones wait for no visible reason.
     Slow,
-    /// It serves nobody, but may only be waiting for its application.
+    /// It has accepted nobody for long, but may only be waiting for its application.
     Stalled,
+    /// It has left the last request of the check waiting, and does not hang.
+    Waiting,
     /// It has other ports for clients, but not the one that the check names.
     PortGone,
     /// HAProxy has servers, and none of them is up.
     NoServerUp,
     /// At least one is up.
     ServerUp,
+    /// All that it checks are down, and it has others.
+    OnlyUnchecked,
+}
+
+/// Why a check that has got a clear refusal is still given time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Grace {
+    /// The port is closed. A proxy whose unit runs may open it again, as HAProxy does after a failed reload.
+    Reload,
+    /// The proxy has no database for the check. Those of the other hosts may be about to find the same.
+    Servers,
+}
+
+/// What a run of a check has shown about the proxy, besides its result.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Clues {
+    /// The state of the proxy.
+    pub sign: Option<Sign>,
+    /// Why a failure may soon be over, or soon be shared.
+    pub grace: Option<Grace>,
+    /// The backends of HAProxy that have no server up.
+    pub lost_backends: Vec<String>,
 }
 
 /// What a check needs to know from the rest of the file, to look at its proxy.
@@ -33,6 +57,8 @@ pub struct Watched {
     pub unit: Option<String>,
     /// HAProxy's configuration, for its `maxconn`.
     pub file: Option<PathBuf>,
+    /// The port that a `progress` check says it has.
+    pub port: Option<u16>,
     /// The families in which clients connect to it.
     pub families: Vec<Family>,
     /// The times by which the proxy is judged.
@@ -58,12 +84,22 @@ impl Watched {
             longest_step: check.interval + check.timeout,
         };
 
+        let port = config.checks.iter().find_map(|other| {
+            let Probe::Progress(what) = &other.what else { return None };
+            what.port.filter(|_| unit == Some(&what.unit))
+        });
+
         let mut families = Vec::new();
         for address in groups.flat_map(|group| &group.addresses).filter(|a| !a.derived) {
             if !families.contains(&Family::of(address.ip)) {
                 families.push(Family::of(address.ip));
             }
         }
-        Self { unit: unit.map(str::to_owned), file, families, times }
+        Self { unit: unit.map(str::to_owned), file, port, families, times }
+    }
+
+    /// Which program the proxy is.
+    pub fn product(&self) -> Product {
+        self.unit.as_deref().map_or(Product::Unknown, Product::named)
     }
 }

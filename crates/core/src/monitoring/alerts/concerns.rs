@@ -8,7 +8,7 @@ use crate::monitoring::status::Name;
 use crate::monitoring::verdict::{Host, HostState, Problem};
 use crate::node::event::decisions::Topic;
 
-use super::Look;
+use super::Poll;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Urgency {
@@ -54,28 +54,28 @@ pub(super) const MINOR: &str = "minor warnings";
 /// These end by themselves.
 const NEVER: [Name; 2] = [Name::FailedOften, Name::RenewalsLost];
 
-pub(super) fn all(look: &Look<'_>) -> Vec<Concern> {
-    let hosts = look.summary.hosts.iter().filter_map(|host| of_host(look, host));
-    let problems = look.problems().filter_map(|problem| of_problem(look, problem));
+pub(super) fn all(poll: &Poll<'_>) -> Vec<Concern> {
+    let hosts = poll.summary.hosts.iter().filter_map(|host| of_host(poll, host));
+    let problems = poll.problems().filter_map(|problem| of_problem(poll, problem));
     let mut all: Vec<Concern> = hosts.chain(problems).collect();
 
     // Beside any of those, the other warnings are mostly consequences.
     let counts = |problem: &Problem| NEVER.iter().all(|name| name.as_str() != problem.name);
     if all.is_empty()
-        && let Some(problem) = look.problems().find(|problem| counts(problem))
+        && let Some(problem) = poll.problems().find(|problem| counts(problem))
     {
-        let host = look.host_of(problem).to_owned();
+        let host = poll.host_of(problem).to_owned();
         all.push(Concern { subject: MINOR.to_owned(), host, urgency: Urgency::Low });
     }
     all
 }
 
-fn of_host(look: &Look<'_>, host: &Host) -> Option<Concern> {
-    let mut decisions = look.status.decisions.iter();
+fn of_host(poll: &Poll<'_>, host: &Host) -> Option<Concern> {
+    let mut decisions = poll.status.decisions.iter();
     let is_in_standby =
         decisions.any(|d| d.topic == Topic::Standby && d.node.as_ref() == Some(&host.name));
     // A host that was never heard may not be installed yet, or may have been stopped before.
-    let has_channel = look.status.voting.is_some() || look.details.pair.is_some();
+    let has_channel = poll.status.voting.is_some() || poll.details.pair.is_some();
     let is_new = has_channel && host.heard.is_none();
 
     let urgency = match host.state {
@@ -99,20 +99,24 @@ fn of_host(look: &Look<'_>, host: &Host) -> Option<Concern> {
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "most warnings are minor")]
-fn of_problem(look: &Look<'_>, problem: &Problem) -> Option<Concern> {
-    let host = look.host_of(problem).to_owned();
-    let is_about_holder = look.group.holder.as_ref() == Some(&host);
+fn of_problem(poll: &Poll<'_>, problem: &Problem) -> Option<Concern> {
+    let host = poll.host_of(problem).to_owned();
+    let is_about_holder = poll.group.holder.as_ref() == Some(&host);
     // Of two nodes, each needs the other one's vote or its device.
-    let is_needed_off = is_about_holder || look.summary.hosts.len() == 2;
+    let is_needed_off = is_about_holder || poll.summary.hosts.len() == 2;
 
     let urgency = match Name::from(problem.name.as_str()) {
         Name::PeerUnfit => {
             return Some(Concern { subject: host.clone(), host, urgency: Urgency::Failover });
         }
-        Name::AddressUnanswered if look.may_be_pause() => return None,
-        Name::AddressUnanswered if !look.group.unanswered.is_empty() => Urgency::Clients,
+        Name::AddressUnanswered if poll.may_be_pause() => return None,
+        Name::AddressUnanswered if !poll.group.unanswered.is_empty() => Urgency::Clients,
         Name::PortClosed | Name::NoDefaultRoute if is_about_holder => Urgency::Clients,
-        Name::ProxyFull | Name::ClientsWaiting | Name::MovesPaused => Urgency::Clients,
+        Name::ProxyFull
+        | Name::ClientsWaiting
+        | Name::MovesPaused
+        | Name::PortGone
+        | Name::BackendDown => Urgency::Clients,
         Name::PortClosed | Name::NoDefaultRoute | Name::DiskFailing | Name::AddressListDiffers => {
             Urgency::Failover
         }

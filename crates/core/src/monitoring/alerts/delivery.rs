@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use vipd_formats::types::{Instant, Named as _, named};
+use vipd_formats::wire::peer::fact::Fact;
 
 use crate::monitoring::message::Monitoring;
 use crate::monitoring::status::{Condition, Note, Severity, Status};
@@ -22,7 +23,7 @@ const CAPACITY: usize = 512;
 /// How often a failed alert is repeated, and for how long.
 const RETRY: Duration = Duration::from_secs(10);
 const GIVE_UP: Duration = Duration::from_mins(10);
-/// A host that does not hold the group waits for its next look.
+/// A host that does not hold the group waits for its next poll.
 const HOLDER_FIRST: Duration = Duration::from_millis(500);
 /// For how long the attempt of another host holds this one back.
 const COURTESY: Duration = Duration::from_secs(4);
@@ -76,8 +77,8 @@ pub(super) struct Alert {
     pub(super) was_cut_off: bool,
 }
 
-fn receipt(hook: &str, group: &str, kind: Kind) -> String {
-    format!("sent {hook} {group} {}", kind.word())
+fn receipt<'a>(hook: &'a str, group: &'a str, kind: Kind) -> Fact<'a> {
+    Fact::Sent { hook, group, kind: kind.word() }
 }
 
 impl Alert {
@@ -86,14 +87,14 @@ impl Alert {
     }
 
     fn was_sent_by_peer(&self, hook: &str, status: &Status) -> bool {
-        let sent_at = |kind| status.notices.latest(&receipt(hook, &self.group, kind));
+        let sent_at = |kind| status.notices.latest(receipt(hook, &self.group, kind));
         let is_sent = |kind: &Kind| sent_at(*kind).is_some_and(|at| at + SKEW >= self.since);
         self.kind.equivalents().iter().any(is_sent)
     }
 
-    /// Whether this host was cut off, and the holder was there all the time and knows better.
+    /// Whether to drop this alert: it was raised in a partition, and the holder reports for that time.
     fn is_disproved(&self, hook: &str, status: &Status) -> bool {
-        let mut senders = status.notices.about(&format!("sends {hook}"));
+        let mut senders = status.notices.about(Fact::Sends { hook });
         self.was_cut_off
             && senders.any(|(host, notice)| {
                 Some(host) == self.holder(status) && notice.since < self.since
@@ -168,7 +169,7 @@ impl Queue {
         self.last_words.keep_only(|name| status.groups.iter().any(|group| group.name == name));
         for group in &status.groups {
             // Releases before 0.5.0 publish only this receipt.
-            if let Some(at) = status.notices.latest(&receipt(hook, &group.name, Kind::Resolved)) {
+            if let Some(at) = status.notices.latest(receipt(hook, &group.name, Kind::Resolved)) {
                 self.last_words.learn(at.before(SKEW), &group.name, Word::AllClear);
             }
             self.last_words.listen(hook, &group.name, &status.notices);
@@ -189,7 +190,7 @@ impl Queue {
             is_holder || now >= first.raised_at + HOLDER_FIRST
         };
         let peer_tries =
-            status.notices.latest(&format!("tries {hook}")).is_some_and(|at| now < at + COURTESY);
+            status.notices.latest(Fact::Tries { hook }).is_some_and(|at| now < at + COURTESY);
         let rests = self.failure.as_ref().is_some_and(|failure| now < failure.last + RETRY);
         if !has_turn || peer_tries || rests || self.attempt.is_some() {
             return None;
@@ -208,7 +209,7 @@ impl Queue {
         self.receipts.retain(|_, at| status.now < *at + GIVE_UP + RETRY);
         self.summaries.retain(|_, at| status.now < *at + FLAP_WINDOW);
         for group in &status.groups {
-            let sent_at = status.notices.latest(&receipt(hook, &group.name, Kind::Flapping));
+            let sent_at = status.notices.latest(receipt(hook, &group.name, Kind::Flapping));
             self.summaries.extend(sent_at.map(|at| (group.name.clone(), at)));
         }
 
@@ -237,7 +238,8 @@ impl Queue {
         match alert.kind {
             // The summaries do not end a warning that this host has sent since.
             Kind::Resolved => {
-                self.receipts.get(&receipt(hook, &alert.group, Kind::Warning)) < Some(&summary_at)
+                self.receipts.get(&receipt(hook, &alert.group, Kind::Warning).to_string())
+                    < Some(&summary_at)
             }
             Kind::Flapping => true,
             // The other host has counted one outage more than this one, and took this outage for
@@ -257,7 +259,7 @@ impl Queue {
             self.worked_at = Some(call.at);
         }
 
-        let worked_at = self.worked_at.max(status.notices.latest(&format!("works {hook}")));
+        let worked_at = self.worked_at.max(status.notices.latest(Fact::Works { hook }));
         self.failure.take_if(|failure| worked_at > Some(failure.last));
     }
 
@@ -270,11 +272,9 @@ impl Queue {
         let (_, batch) = self.attempt.take()?;
         let Err(why) = result else {
             self.waiting.retain(|alert| !batch.contains(alert));
-            self.receipts.extend(
-                batch
-                    .iter()
-                    .map(|alert| (receipt(hook, &alert.group, alert.kind), alert.raised_at)),
-            );
+            self.receipts.extend(batch.iter().map(|alert| {
+                (receipt(hook, &alert.group, alert.kind).to_string(), alert.raised_at)
+            }));
             for alert in &batch {
                 self.record_delivery(now, alert);
             }
@@ -316,14 +316,14 @@ impl Queue {
         // A notice outlives its last repetition, so the end of an attempt must be said, too.
         let tries_since = self.attempt.as_ref().map_or(Instant::BOOT, |(at, _)| *at);
         let mut all = vec![
-            Notice::new(&format!("sends {hook}"), self.started),
-            Notice::new(&format!("tries {hook}"), tries_since),
+            Notice::new(Fact::Sends { hook }, self.started),
+            Notice::new(Fact::Tries { hook }, tries_since),
         ];
-        all.extend(self.worked_at.map(|at| Notice::new(&format!("works {hook}"), at)));
+        all.extend(self.worked_at.map(|at| Notice::new(Fact::Works { hook }, at)));
 
         let mut receipts: Vec<_> = self.receipts.iter().collect();
         receipts.sort_by_key(|(_, at)| std::cmp::Reverse(**at));
-        all.extend(receipts.into_iter().map(|(subject, at)| Notice::new(subject, *at)));
+        all.extend(receipts.into_iter().map(|(subject, at)| Notice::named(subject, *at)));
         all.extend(self.last_words.notices(now, hook));
         all
     }

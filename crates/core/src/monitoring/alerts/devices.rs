@@ -4,14 +4,11 @@ use std::collections::BTreeSet;
 
 use vipd_formats::config::Safety;
 use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::fact::Fact;
 
 use crate::monitoring::message::Monitoring;
 use crate::monitoring::status::{Condition, FencingStatus, GroupStatus, Name, Status};
 use crate::node::event::notice::Notice;
-
-fn subject(node: &str) -> String {
-    format!("{} {node}", Name::CannotFence)
-}
 
 /// Since when this host could not fence a node that runs, because a device has failed on each level.
 fn failing_since(status: &Status, node: &FencingStatus) -> Option<Instant> {
@@ -32,7 +29,9 @@ fn failing_since(status: &Status, node: &FencingStatus) -> Option<Instant> {
 
 pub(super) fn notices(status: &Status) -> impl Iterator<Item = Notice> {
     let nodes = status.fencing.iter();
-    nodes.filter_map(|node| Some(Notice::new(&subject(&node.node), failing_since(status, node)?)))
+    nodes.filter_map(|node| {
+        Some(Notice::new(Fact::CannotFence { node: &node.node }, failing_since(status, node)?))
+    })
 }
 
 /// Warns of each node that a host could not fence, and corrects how many hosts may fail.
@@ -44,7 +43,10 @@ pub(super) fn complete(status: &mut Status) {
     for node in nodes {
         let own = status.fencing.iter().find(|of| of.node == node);
         let own = own.and_then(|of| Some((&status.node, failing_since(status, of)?)));
-        let told = status.notices.about(&subject(&node)).map(|(by, notice)| (by, notice.since));
+        let told = status
+            .notices
+            .about(Fact::CannotFence { node: &node })
+            .map(|(by, notice)| (by, notice.since));
         let Some((by, since)) = own.into_iter().chain(told).next() else { continue };
 
         let condition = Condition::new(since, Monitoring::CannotFence { node: &node, by });

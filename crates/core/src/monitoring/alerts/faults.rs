@@ -2,16 +2,13 @@
 
 use vipd_formats::config::Config;
 use vipd_formats::types::{Family, Instant};
+use vipd_formats::wire::peer::fact::Fact;
 
 use crate::monitoring::message::Monitoring;
 use crate::monitoring::status::{Condition, Name, Role, Severity, Status};
 use crate::node::event::notice::{Notice, PeerNotices};
 
 const SHARED: [Name; 3] = [Name::DiskFailing, Name::NoDefaultRoute, Name::AlertUndelivered];
-
-fn other_addresses(group: &str) -> String {
-    format!("{} {group}", Name::AddressListDiffers)
-}
 
 /// The faults of this host, for the others.
 pub(super) fn notices(status: &Status) -> Vec<Notice> {
@@ -21,7 +18,7 @@ pub(super) fn notices(status: &Status) -> Vec<Notice> {
         let first_sentence = fault.text.split(". ").next().unwrap_or_default();
         all.push(Notice {
             detail: first_sentence.to_owned(),
-            ..Notice::new(fault.name.as_str(), fault.since)
+            ..Notice::new(Fact::Fault { condition: fault.name.as_str() }, fault.since)
         });
     }
 
@@ -32,7 +29,9 @@ pub(super) fn notices(status: &Status) -> Vec<Notice> {
             .iter()
             .filter(|c| c.severity >= Severity::Warn)
             .find(|c| c.name == Name::AddressListDiffers && c.about.is_none());
-        all.extend(own.map(|fault| Notice::new(&other_addresses(&group.name), fault.since)));
+        all.extend(
+            own.map(|fault| Notice::new(Fact::OtherAddresses { group: &group.name }, fault.since)),
+        );
     }
     all
 }
@@ -43,14 +42,16 @@ pub(super) fn add_those_of_peers(status: &mut Status) {
         if name == Name::AlertUndelivered && status.conditions.iter().any(|c| c.name == name) {
             continue;
         }
-        for (node, Notice { since, detail, .. }) in status.notices.about(name.as_str()) {
+        for (node, Notice { since, detail, .. }) in
+            status.notices.about(Fact::Fault { condition: name.as_str() })
+        {
             let fact = Monitoring::OfPeer { node, name: name.clone(), what: detail };
             status.conditions.push(Condition::new(*since, fact));
         }
     }
 
     for group in &mut status.groups {
-        for (node, notice) in status.notices.about(&other_addresses(&group.name)) {
+        for (node, notice) in status.notices.about(Fact::OtherAddresses { group: &group.name }) {
             group
                 .conditions
                 .push(Condition::new(notice.since, Monitoring::OtherAddresses { node }));
@@ -63,13 +64,6 @@ pub(super) fn add_those_of_peers(status: &mut Status) {
 pub(super) struct DefaultRoutes {
     present: Vec<Family>,
     missing: Vec<(Family, Instant)>,
-}
-
-fn has_route(family: Family) -> &'static str {
-    match family {
-        Family::V4 => "default route 4",
-        Family::V6 => "default route 6",
-    }
 }
 
 impl DefaultRoutes {
@@ -94,13 +88,13 @@ impl DefaultRoutes {
     }
 
     pub(super) fn notices(&self) -> impl Iterator<Item = Notice> {
-        self.present.iter().map(|family| Notice::new(has_route(*family), Instant::BOOT))
+        self.present.iter().map(|family| Notice::new(Fact::DefaultRoute(*family), Instant::BOOT))
     }
 
     /// Some networks have no router, so a route is only missed if another host has it.
     pub(super) fn condition(&self, peers: &PeerNotices) -> Option<Condition> {
         self.missing.iter().find_map(|&(family, since)| {
-            let (other, _) = peers.about(has_route(family)).next()?;
+            let (other, _) = peers.about(Fact::DefaultRoute(family)).next()?;
             Some(Condition::new(since, Monitoring::NoDefaultRoute { family, other }))
         })
     }

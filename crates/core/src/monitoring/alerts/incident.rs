@@ -17,7 +17,7 @@ use super::delivery::{Alert, Kind};
 use super::lasting::LastingVerdict;
 use super::sight::Sight;
 use super::start::Start;
-use super::{Look, words};
+use super::{Poll, words};
 
 /// After a boot, the network and the other hosts may need this long.
 const BOOT_TIME: Duration = Duration::from_mins(1);
@@ -137,36 +137,36 @@ impl Incident {
         }
     }
 
-    pub(super) fn update(&mut self, look: &Look<'_>, verdict: &LastingVerdict) -> Option<Alert> {
-        let has_joined = look.group.holder.is_some() && !look.summary.is_cut_off();
+    pub(super) fn update(&mut self, poll: &Poll<'_>, verdict: &LastingVerdict) -> Option<Alert> {
+        let has_joined = poll.group.holder.is_some() && !poll.summary.is_cut_off();
         if has_joined && self.new_since.take().is_some() {
-            self.moves_from = look.now;
+            self.moves_from = poll.now;
         }
-        self.alarms.retain(|(_, at)| look.now < *at + FLAP_WINDOW);
-        self.follow_concerns(look);
+        self.alarms.retain(|(_, at)| poll.now < *at + FLAP_WINDOW);
+        self.follow_concerns(poll);
 
         // A move that this host has missed is left to the others. Its own is news if a client turns up.
-        if !verdict.is_sure(look.now) && look.details.role != Role::Active {
-            self.moves_from = look.now;
+        if !verdict.is_sure(poll.now) && poll.details.role != Role::Active {
+            self.moves_from = poll.now;
         }
 
-        let found = match (look.sight(), verdict.down_since()) {
-            (Sight::Blind, _) => self.while_blind(look, verdict),
+        let found = match (poll.sight(), verdict.down_since()) {
+            (Sight::Blind, _) => self.while_blind(poll, verdict),
             (Sight::Awaited, _) => return None,
-            (Sight::Clear, _) if !verdict.is_sure(look.now) => return None,
-            (Sight::Clear, Some(since)) => self.while_down(look, since),
-            (Sight::Clear, None) if look.group.state == State::NotServed => None,
-            (Sight::Clear, None) => self.while_served(look, verdict),
+            (Sight::Clear, _) if !verdict.is_sure(poll.now) => return None,
+            (Sight::Clear, Some(since)) => self.while_down(poll, since),
+            (Sight::Clear, None) if poll.group.state == State::NotServed => None,
+            (Sight::Clear, None) => self.while_served(poll, verdict),
         };
-        let found = found.and_then(|(news, since)| Some((self.damp(look.now, news)?, since)));
+        let found = found.and_then(|(news, since)| Some((self.damp(poll.now, news)?, since)));
         let (news, since) =
-            found.or_else(|| self.long_outage(look, verdict)).or_else(|| self.summary(look.now))?;
+            found.or_else(|| self.long_outage(poll, verdict)).or_else(|| self.summary(poll.now))?;
 
         self.is_down_sent |= news.kind() == Kind::Down;
         if matches!(news, News::CutOff) {
             self.cut_off = CutOffAlarm::Sent;
         }
-        Some(words::alert(look, news, since))
+        Some(words::alert(poll, news, since))
     }
 
     /// Whether this host will send the all-clear for something.
@@ -175,51 +175,51 @@ impl Incident {
     }
 
     /// The all-clear for an alarm that no host remembers raising, if all is well.
-    pub(super) fn all_clear(&self, look: &Look<'_>) -> Option<Alert> {
-        let calm_for = look.now.since(self.calm_since?);
+    pub(super) fn all_clear(&self, poll: &Poll<'_>) -> Option<Alert> {
+        let calm_for = poll.now.since(self.calm_since?);
         let is_due = (2 * CALM..ALL_CLEAR_TIME).contains(&calm_for) && !self.is_open();
-        let is_well = look.group.state == State::Ok && look.details.role != Role::VotesOnly;
-        (is_due && is_well).then(|| words::alert(look, News::Settled, look.now))
+        let is_well = poll.group.state == State::Ok && poll.details.role != Role::VotesOnly;
+        (is_due && is_well).then(|| words::alert(poll, News::Settled, poll.now))
     }
 
     /// The alert of a node that has stopped, if it leaves nobody to serve or to say so.
-    pub(super) fn last_word(&self, look: &Look<'_>, verdict: &LastingVerdict) -> Option<Alert> {
+    pub(super) fn alert_at_stop(&self, poll: &Poll<'_>, verdict: &LastingVerdict) -> Option<Alert> {
         let holder = verdict.last_holder()?;
-        let is_last = look.other_nodes().all(|node| node.state.is_gone());
+        let is_last = poll.other_nodes().all(|node| node.state.is_gone());
 
         let has_stopped = |name: &str| {
-            let mut others = look.other_nodes();
-            name == look.status.node
+            let mut others = poll.other_nodes();
+            name == poll.status.node
                 || others.any(|node| node.name == name && node.state == HostState::Stopped)
         };
-        let has_evidence = look.unheard_nodes().next().is_none()
-            || (has_stopped(holder) && verdict.is_sure(look.now));
+        let has_evidence = poll.unheard_nodes().next().is_none()
+            || (has_stopped(holder) && verdict.is_sure(poll.now));
 
-        let is_told = self.is_down_sent && look.group.holder.is_none();
-        (is_last && has_evidence && !is_told).then(|| words::last(look))
+        let is_told = self.is_down_sent && poll.group.holder.is_none();
+        (is_last && has_evidence && !is_told).then(|| words::last(poll))
     }
 
-    fn follow_concerns(&mut self, look: &Look<'_>) {
+    fn follow_concerns(&mut self, poll: &Poll<'_>) {
         let before = std::mem::take(&mut self.concerns);
         // A witness knows too little about the nodes, and they report for themselves.
-        if look.details.role != Role::VotesOnly {
-            for concern in concerns::all(look) {
+        if poll.details.role != Role::VotesOnly {
+            for concern in concerns::all(poll) {
                 let known = before.iter().find(|(known, _)| known.is_same(&concern));
-                self.concerns.push((concern, known.map_or(look.now, |(_, since)| *since)));
+                self.concerns.push((concern, known.map_or(poll.now, |(_, since)| *since)));
             }
         }
 
         let mut subjects = self.concerns.iter().map(|(concern, _)| concern.subject.as_str());
         let has_concern = subjects.any(|subject| subject != MINOR || self.was_told(MINOR));
-        if has_concern || look.group.state == State::NotServed {
+        if has_concern || poll.group.state == State::NotServed {
             self.calm_since = None;
         } else {
-            self.calm_since.get_or_insert(look.now);
+            self.calm_since.get_or_insert(poll.now);
         }
 
         // If such a concern returns, it is news again.
         if let Some(open) = &mut self.open
-            && look.now >= open.last_alarm + CALM
+            && poll.now >= open.last_alarm + CALM
             && (has_concern || self.summary_at.is_some())
         {
             open.told.retain(|told| {
@@ -233,64 +233,64 @@ impl Incident {
     }
 
     /// Whether it is this host's turn to say that it sees no holder.
-    fn may_raise_outage(&self, look: &Look<'_>) -> bool {
-        let is_installed = look.status.voting.as_ref().is_none_or(|voting| voting.settled);
+    fn may_raise_outage(&self, poll: &Poll<'_>) -> bool {
+        let is_installed = poll.status.voting.as_ref().is_none_or(|voting| voting.settled);
         let grace = if is_installed { BOOT_TIME } else { Urgency::Low.delay() };
-        let is_starting = self.new_since.is_some_and(|start| look.now < start + grace);
+        let is_starting = self.new_since.is_some_and(|start| poll.now < start + grace);
 
-        let hears_node = heard_nodes(look.status).next().is_some();
-        let is_left_to_nodes = look.details.role == Role::VotesOnly && hears_node;
+        let hears_node = heard_nodes(poll.status).next().is_some();
+        let is_left_to_nodes = poll.details.role == Role::VotesOnly && hears_node;
 
         let is_told = self.open.as_ref().is_some_and(|open| open.is_down);
         !is_starting && !is_left_to_nodes && !is_told
     }
 
     /// Returns news, and since when they are true.
-    fn while_down(&mut self, look: &Look<'_>, since: Instant) -> Option<(News<'static>, Instant)> {
-        self.moves_from = look.now;
-        if !self.may_raise_outage(look) || look.group.state != State::NotServed {
+    fn while_down(&mut self, poll: &Poll<'_>, since: Instant) -> Option<(News<'static>, Instant)> {
+        self.moves_from = poll.now;
+        if !self.may_raise_outage(poll) || poll.group.state != State::NotServed {
             return None;
         }
 
         self.start = Start::Over;
-        self.raise(look.now, since).is_down = true;
+        self.raise(poll.now, since).is_down = true;
         Some((News::Down, since))
     }
 
     fn while_blind(
         &mut self,
-        look: &Look<'_>,
+        poll: &Poll<'_>,
         verdict: &LastingVerdict,
     ) -> Option<(News<'static>, Instant)> {
         let since = verdict.blind_since()?;
-        if self.cut_off != CutOffAlarm::None || !self.may_raise_outage(look) {
+        if self.cut_off != CutOffAlarm::None || !self.may_raise_outage(poll) {
             return None;
         }
         self.cut_off = CutOffAlarm::HeldBack;
-        self.raise(look.now, since);
+        self.raise(poll.now, since);
         Some((News::CutOff, since))
     }
 
     fn while_served<'a>(
         &mut self,
-        look: &Look<'a>,
+        poll: &Poll<'a>,
         verdict: &LastingVerdict,
     ) -> Option<(News<'a>, Instant)> {
-        let now = look.now;
+        let now = poll.now;
         self.cut_off = CutOffAlarm::None;
-        if self.start.take_ended_outage(look) {
+        if self.start.take_ended_outage(poll) {
             let is_calm = self.calm_since.is_some() && !self.is_open();
             if !is_calm {
                 self.raise(now, now);
             }
-            return Some((News::Restarted { is_calm }, look.status.started));
+            return Some((News::Restarted { is_calm }, poll.status.started));
         }
 
         if let Some(open) = self.open.as_mut().filter(|open| open.is_down) {
             let (outage, alarm) = (verdict.last_outage(), open.last_alarm);
             open.is_down = false;
             open.outage += outage;
-            if look.group.state == State::Ok {
+            if poll.group.state == State::Ok {
                 // The backups have had the same failure, and only wait for their recovery delay.
                 self.concerns.clear();
                 self.calm_since.get_or_insert(now);
@@ -302,13 +302,13 @@ impl Incident {
             return Some((News::Served { outage }, alarm));
         }
 
-        if let Some(moved) = &look.details.moved
+        if let Some(moved) = &poll.details.moved
             && moved.since > self.moves_from
             && now < moved.since + RECENT_MOVE
             && moved.is_failover()
         {
             // Without a lease, a backup also takes over when it is cut off itself.
-            let may_be_cut_off = look.details.lease.is_none() && moved.cause == Cause::HostSilent;
+            let may_be_cut_off = poll.details.lease.is_none() && moved.cause == Cause::HostSilent;
             if may_be_cut_off && now < moved.since + PROBE_TIME {
                 return None;
             }
@@ -317,8 +317,8 @@ impl Incident {
             self.raise(now, moved.since.before(gap)).told.extend(moved.from.clone());
 
             // After a pause, the messages that have waited make a move seem newer than it is.
-            let was_paused = look.status.conditions.iter().any(|c| c.name == Name::Stalled);
-            let is_misdated = was_paused && look.details.role != Role::Active;
+            let was_paused = poll.status.conditions.iter().any(|c| c.name == Name::Stalled);
+            let is_misdated = was_paused && poll.details.role != Role::Active;
             let since = if is_misdated { now.before(FLAP_WINDOW) } else { moved.since };
             return Some((News::Failover(moved), since));
         }
@@ -327,8 +327,8 @@ impl Incident {
             now >= *since + concern.urgency.delay() && !self.was_told(&concern.subject)
         };
         if let Some((concern, since)) = self.concerns.iter().find(is_due).cloned() {
-            let mut hosts = look.summary.hosts.iter().map(|host| host.name.as_str());
-            let host = hosts.find(|name| *name == concern.host).unwrap_or(&look.status.node);
+            let mut hosts = poll.summary.hosts.iter().map(|host| host.name.as_str());
+            let host = hosts.find(|name| *name == concern.host).unwrap_or(&poll.status.node);
             let news = News::Warning { subject: name_hash(&concern.subject), host };
             self.raise(now, since).told.insert(concern.subject);
             return Some((news, since));
@@ -395,18 +395,18 @@ impl Incident {
     /// An outage that was taken for flapping, and has not ended.
     fn long_outage(
         &self,
-        look: &Look<'_>,
+        poll: &Poll<'_>,
         verdict: &LastingVerdict,
     ) -> Option<(News<'static>, Instant)> {
-        if look.sight() == Sight::Blind {
+        if poll.sight() == Sight::Blind {
             let since = verdict.blind_since()?;
-            let goes_on = self.cut_off == CutOffAlarm::HeldBack && look.now >= since + LONG_OUTAGE;
+            let goes_on = self.cut_off == CutOffAlarm::HeldBack && poll.now >= since + LONG_OUTAGE;
             return goes_on.then_some((News::CutOff, since + LONG_OUTAGE / 2));
         }
 
         let since = verdict.down_since()?;
         let was_held_back = self.open.as_ref()?.is_down && !self.is_down_sent;
-        let goes_on = look.now >= since + LONG_OUTAGE && look.group.state == State::NotServed;
+        let goes_on = poll.now >= since + LONG_OUTAGE && poll.group.state == State::NotServed;
         (was_held_back && goes_on).then_some((News::Down, since + LONG_OUTAGE / 2))
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::fact::Fact;
 
 use crate::node::event::notice::{Notice, PeerNotices};
 
@@ -23,10 +24,10 @@ pub(super) enum Word {
 }
 
 impl Word {
-    fn subject(self, hook: &str, group: &str) -> String {
+    fn fact<'a>(self, hook: &'a str, group: &'a str) -> Fact<'a> {
         match self {
-            Self::Alarm => format!("last alarm {hook} {group}"),
-            Self::AllClear => format!("last all-clear {hook} {group}"),
+            Self::Alarm => Fact::LastAlarm { hook, group },
+            Self::AllClear => Fact::LastAllClear { hook, group },
         }
     }
 }
@@ -50,7 +51,7 @@ impl LastWords {
 
     pub(super) fn listen(&mut self, hook: &str, group: &str, peers: &PeerNotices) {
         for word in [Word::AllClear, Word::Alarm] {
-            if let Some(at) = peers.latest(&word.subject(hook, group)) {
+            if let Some(at) = peers.latest(word.fact(hook, group)) {
                 self.learn(at, group, word);
             }
         }
@@ -67,6 +68,6 @@ impl LastWords {
     pub(super) fn notices(&self, now: Instant, hook: &str) -> impl Iterator<Item = Notice> {
         let all = self.0.iter();
         all.filter(move |(_, (word, at))| *word == Word::Alarm || now < *at + ALL_CLEAR_LIFETIME)
-            .map(move |(group, (word, at))| Notice::new(&word.subject(hook, group), *at))
+            .map(move |(group, (word, at))| Notice::new(word.fact(hook, group), *at))
     }
 }

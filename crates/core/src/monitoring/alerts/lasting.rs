@@ -8,12 +8,12 @@ use vipd_formats::types::Instant;
 use crate::monitoring::status::Name;
 use crate::monitoring::verdict::State;
 
-use super::Look;
+use super::Poll;
 use super::sight::Sight;
 
-/// After how many looks a change counts, unless the group tolerates longer pauses. Looks are counted,
+/// After how many polls a change counts, unless the group tolerates longer pauses. Polls are counted,
 /// not timed, so a pause of this host makes nothing last.
-const LOOKS: u64 = 5;
+const POLLS: u64 = 5;
 
 /// When contact returns, a host may hear of the others a moment before it hears of the holder.
 const REORIENTATION: Duration = Duration::from_millis(2500);
@@ -22,7 +22,7 @@ const REORIENTATION: Duration = Duration::from_millis(2500);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Debounced {
     is_on: bool,
-    /// By how many looks the opposite state is ahead.
+    /// By how many polls the opposite state is ahead.
     against: u64,
     /// When the opposite state began.
     turned_at: Instant,
@@ -32,7 +32,7 @@ struct Debounced {
 }
 
 impl Debounced {
-    fn update(&mut self, now: Instant, is_on: bool, looks: u64) {
+    fn update(&mut self, now: Instant, is_on: bool, polls: u64) {
         if is_on == self.is_on {
             self.against = self.against.saturating_sub(1);
             return;
@@ -42,7 +42,7 @@ impl Debounced {
             self.turned_at = now;
         }
         self.against += 1;
-        if self.against >= looks {
+        if self.against >= polls {
             let previous = self.turned_at.since(self.since);
             *self = Self { is_on, since: self.turned_at, previous, ..Self::default() };
         }
@@ -72,20 +72,20 @@ pub(super) struct Change {
 }
 
 impl LastingVerdict {
-    pub(super) fn update(&mut self, look: &Look<'_>, patience: Duration) -> Option<Change> {
-        let (seen, looks) = (look.group.state, LOOKS.max(patience.as_secs()));
+    pub(super) fn update(&mut self, poll: &Poll<'_>, patience: Duration) -> Option<Change> {
+        let (seen, polls) = (poll.group.state, POLLS.max(patience.as_secs()));
         if seen == State::NotServed {
-            self.down.update(self.onset(look, patience), true, looks);
+            self.down.update(self.onset(poll, patience), true, polls);
         } else {
-            self.down.update(look.now, false, looks);
-            self.holder.clone_from(&look.group.holder);
+            self.down.update(poll.now, false, polls);
+            self.holder.clone_from(&poll.group.holder);
         }
-        self.not_ok.update(look.now, seen != State::Ok, looks);
+        self.not_ok.update(poll.now, seen != State::Ok, polls);
 
-        let sight = look.sight();
-        self.blind.update(look.now, sight == Sight::Blind, looks);
+        let sight = poll.sight();
+        self.blind.update(poll.now, sight == Sight::Blind, polls);
         if sight != Sight::Clear {
-            self.unsure_at = Some(look.now);
+            self.unsure_at = Some(poll.now);
         }
 
         let lasts = match seen {
@@ -103,18 +103,18 @@ impl LastingVerdict {
         Some(Change { outage: (was_down && !was_blind).then(|| self.last_outage()) })
     }
 
-    /// When an outage began that this look is the first to show. A dead holder is missed only later.
-    fn onset(&self, look: &Look<'_>, patience: Duration) -> Instant {
-        let other_holder = self.holder.as_ref().filter(|holder| **holder != look.status.node);
-        let heard = other_holder.and_then(|holder| look.status.last_heard(holder));
-        let lost = look.details.conditions.iter().filter(|c| c.name == Name::AddressUnanswered);
+    /// When an outage began that this poll is the first to show. A dead holder is missed only later.
+    fn onset(&self, poll: &Poll<'_>, patience: Duration) -> Instant {
+        let other_holder = self.holder.as_ref().filter(|holder| **holder != poll.status.node);
+        let heard = other_holder.and_then(|holder| poll.status.last_heard(holder));
+        let lost = poll.details.conditions.iter().filter(|c| c.name == Name::AddressUnanswered);
 
-        let earliest = look.now.before(patience + Duration::from_secs(LOOKS));
+        let earliest = poll.now.before(patience + Duration::from_secs(POLLS));
         let signs = heard.into_iter().chain(lost.map(|loss| loss.since));
-        signs.filter(|at| *at >= earliest).min().unwrap_or(look.now)
+        signs.filter(|at| *at >= earliest).min().unwrap_or(poll.now)
     }
 
-    /// Whether the last looks have found the group DOWN, even if that has not lasted yet.
+    /// Whether the last polls have found the group DOWN, even if that has not lasted yet.
     pub(super) fn has_seen_outage(&self) -> bool {
         self.down.is_on || self.down.against > 0
     }
@@ -134,7 +134,7 @@ impl LastingVerdict {
         self.unsure_at.is_none_or(|at| now >= at + REORIENTATION)
     }
 
-    /// The host that served at the last look that found the group served.
+    /// The host that served at the last poll that found the group served.
     pub(super) fn last_holder(&self) -> Option<&str> {
         self.holder.as_deref()
     }

@@ -2,7 +2,8 @@
 //!
 //! Each host has a monitor, which decides by itself what is worth an alert. The monitors only tell each
 //! other what they have delivered, so that the others can drop their copies. No host relies on another
-//! one to send, and nothing here moves an address.
+//! one to send. Only one finding here affects where an address goes: a host without a default route is
+//! chosen last.
 //!
 //! | file | job |
 //! |---|---|
@@ -35,6 +36,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use vipd_formats::config::{Config, Hook, HookKind};
 use vipd_formats::types::{Family, Instant};
+use vipd_formats::wire::peer::fact::Fact;
 
 use crate::monitoring::status::{GroupStatus, Name, Note, Severity, Status};
 use crate::monitoring::verdict::{Group, Problem, Summary};
@@ -45,7 +47,7 @@ use faults::DefaultRoutes;
 use incident::Incident;
 use lasting::LastingVerdict;
 
-/// The time between two looks.
+/// The time between two polls.
 pub const INTERVAL: Duration = Duration::from_secs(1);
 
 /// A new file has reached all hosts after this time, also if they are busy.
@@ -69,7 +71,7 @@ pub struct Monitor {
     needs_devices: bool,
 }
 
-/// What is to be done after a look, in this order.
+/// What is to be done after a poll, in this order.
 #[derive(Debug, Default)]
 pub struct Orders {
     /// The notices of this host, if they have changed.
@@ -80,8 +82,8 @@ pub struct Orders {
     pub deliveries: Vec<(Hook, Note)>,
 }
 
-/// One group at one look.
-struct Look<'a> {
+/// One group at one poll.
+struct Poll<'a> {
     now: Instant,
     status: &'a Status,
     summary: &'a Summary,
@@ -89,7 +91,7 @@ struct Look<'a> {
     details: &'a GroupStatus,
 }
 
-impl Look<'_> {
+impl Poll<'_> {
     /// Whether the client probe has only just missed its answers, as it also does in each pause.
     fn may_be_pause(&self) -> bool {
         let mut lost = self.details.conditions.iter().filter(|c| c.name == Name::AddressUnanswered);
@@ -148,7 +150,7 @@ impl Monitor {
             let Some(settings) = config.groups.iter().find(|g| g.name == group.name) else {
                 continue;
             };
-            let look = Look { now: status.now, status, summary: &summary, group, details };
+            let poll = Poll { now: status.now, status, summary: &summary, group, details };
             let known = before.remove(&group.name);
             let (mut verdict, mut incident) =
                 known.unwrap_or_else(|| (LastingVerdict::default(), Incident::new(status.now)));
@@ -156,21 +158,21 @@ impl Monitor {
             // A restart of vipd must not delay the alert for an outage that was there before.
             let is_too_early = is_starting && !verdict.has_seen_outage();
             if !is_too_early
-                && !look.may_be_pause()
-                && let Some(change) = verdict.update(&look, config.patience(settings))
+                && !poll.may_be_pause()
+                && let Some(change) = verdict.update(&poll, config.patience(settings))
             {
-                orders.events.push(words::event(&look, change));
+                orders.events.push(words::event(&poll, change));
             }
-            let look = Look { summary: for_alerts, group: &for_alerts.groups[place], ..look };
-            alerts.extend(incident.update(&look, &verdict));
+            let poll = Poll { summary: for_alerts, group: &for_alerts.groups[place], ..poll };
+            alerts.extend(incident.update(&poll, &verdict));
 
-            let open_incident = format!("incident {}", group.name);
+            let open_incident = Fact::Incident { group: &group.name };
             if incident.is_open() {
-                notices.push(Notice::new(&open_incident, Instant::BOOT));
-            } else if status.notices.about(&open_incident).next().is_none()
+                notices.push(Notice::new(open_incident, Instant::BOOT));
+            } else if status.notices.about(open_incident).next().is_none()
                 && self.queues.values().any(|queue| queue.awaits_all_clear(&group.name))
             {
-                all_clears.extend(incident.all_clear(&look));
+                all_clears.extend(incident.all_clear(&poll));
             }
             self.groups.insert(group.name.clone(), (verdict, incident));
         }
@@ -234,8 +236,8 @@ impl Monitor {
             let has_routers = !group.routers.is_empty()
                 || config.groups.iter().any(|g| g.name == group.name && !g.routers.is_empty());
             if !has_routers && let Some((verdict, incident)) = self.groups.get(&group.name) {
-                let look = Look { now: status.now, status, summary: &summary, group, details };
-                alerts.extend(incident.last_word(&look, verdict));
+                let poll = Poll { now: status.now, status, summary: &summary, group, details };
+                alerts.extend(incident.alert_at_stop(&poll, verdict));
             }
         }
 

@@ -3,7 +3,7 @@
 use crate::monitoring::status::{AddressAnswer, Name};
 use crate::monitoring::verdict::{Host, HostState};
 
-use super::Look;
+use super::Poll;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sight {
@@ -15,7 +15,7 @@ pub(super) enum Sight {
     Blind,
 }
 
-impl Look<'_> {
+impl Poll<'_> {
     pub(super) fn sight(&self) -> Sight {
         let evidence = self.details.evidence;
         // The backup of a pair takes the address when it is cut off, so holding it proves nothing.

@@ -8,7 +8,7 @@ use vipd_formats::types::Instant;
 use crate::monitoring::status::Cause;
 
 use super::incident::CALM;
-use super::{INTERVAL, Look};
+use super::{INTERVAL, Poll};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Start {
@@ -23,24 +23,24 @@ pub(super) enum Start {
 
 impl Start {
     /// Call this while the group is served. Returns once that the end of an outage is to be told.
-    pub(super) fn take_ended_outage(&mut self, look: &Look<'_>) -> bool {
-        let is_due = matches!(*self, Self::OutageEnded(at) if look.now >= at + CALM);
+    pub(super) fn take_ended_outage(&mut self, poll: &Poll<'_>) -> bool {
+        let is_due = matches!(*self, Self::OutageEnded(at) if poll.now >= at + CALM);
         *self = match *self {
-            Self::AwaitsHolder => Self::Served(look.now),
-            Self::Served(at) | Self::OutageEnded(at) if look.now >= at + CALM => Self::Over,
-            Self::Served(at) if has_ended_outage(look, at) => Self::OutageEnded(at),
+            Self::AwaitsHolder => Self::Served(poll.now),
+            Self::Served(at) | Self::OutageEnded(at) if poll.now >= at + CALM => Self::Over,
+            Self::Served(at) if has_ended_outage(poll, at) => Self::OutageEnded(at),
             same @ (Self::Served(_) | Self::OutageEnded(_) | Self::Over) => same,
         };
         is_due
     }
 }
 
-fn has_ended_outage(look: &Look<'_>, served_at: Instant) -> bool {
-    let Some(moved) = &look.details.moved else { return false };
-    let is_first = (look.status.started..served_at + INTERVAL).contains(&moved.since);
+fn has_ended_outage(poll: &Poll<'_>, served_at: Instant) -> bool {
+    let Some(moved) = &poll.details.moved else { return false };
+    let is_first = (poll.status.started..served_at + INTERVAL).contains(&moved.since);
     let had_no_holder = match moved.gap_ms {
         Some(gap) => Duration::from_millis(gap) >= CALM,
         None => moved.cause == Cause::Free || moved.is_failover(),
     };
-    is_first && had_no_holder && look.details.evidence.was_served_before
+    is_first && had_no_holder && poll.details.evidence.was_served_before
 }

@@ -8,7 +8,7 @@ use crate::monitoring::message::duration::format_duration;
 use crate::monitoring::status::{AddressAnswer, Name, Note, Severity};
 use crate::monitoring::verdict::State;
 
-use super::Look;
+use super::Poll;
 use super::delivery::{Alert, Kind};
 use super::incident::News;
 use super::lasting::Change;
@@ -33,19 +33,19 @@ fn note(at: Instant, kind: Name, severity: Severity, group: &str, text: String) 
 }
 
 /// The verdict as `vipctl status` shows it.
-fn headline(look: &Look<'_>, label: &str) -> String {
-    match look.group.outlook.as_str() {
-        "" => format!("{label}: {}", look.group.verdict),
-        outlook => format!("{label}: {}. {outlook}", look.group.verdict),
+fn headline(poll: &Poll<'_>, label: &str) -> String {
+    match poll.group.outlook.as_str() {
+        "" => format!("{label}: {}", poll.group.verdict),
+        outlook => format!("{label}: {}. {outlook}", poll.group.verdict),
     }
 }
 
-pub(super) fn event(look: &Look<'_>, change: Change) -> Note {
-    let state = look.group.state;
-    let mut text = headline(look, state.word());
+pub(super) fn event(poll: &Poll<'_>, change: Change) -> Note {
+    let state = poll.group.state;
+    let mut text = headline(poll, state.word());
     text.extend(change.outage.map(|time| format!(". It was DOWN for about {}", seconds(time))));
-    text.extend(look.problems().next().map(|problem| format!(". Cause: {}", problem.text)));
-    note(look.now, Name::Verdict, severity(state), &look.group.name, text)
+    text.extend(poll.problems().next().map(|problem| format!(". Cause: {}", problem.text)));
+    note(poll.now, Name::Verdict, severity(state), &poll.group.name, text)
 }
 
 /// The monitor looks once a second, so it knows no fractions.
@@ -56,9 +56,9 @@ fn seconds(time: Duration) -> String {
     }
 }
 
-pub(super) fn alert(look: &Look<'_>, news: News<'_>, since: Instant) -> Alert {
-    let (node, is_blind) = (&look.status.node, look.sight() == Sight::Blind);
-    let state = if is_blind { State::Warning } else { look.group.state };
+pub(super) fn alert(poll: &Poll<'_>, news: News<'_>, since: Instant) -> Alert {
+    let (node, is_blind) = (&poll.status.node, poll.sight() == Sight::Blind);
+    let state = if is_blind { State::Warning } else { poll.group.state };
     // The first sentence becomes the subject of a mail.
     let (label, least) = match news {
         News::Failover(_) => ("FAILOVER".to_owned(), Severity::Warn),
@@ -72,54 +72,54 @@ pub(super) fn alert(look: &Look<'_>, news: News<'_>, since: Instant) -> Alert {
         }
     };
 
-    let mut paragraphs = Vec::from_iter(what_happened(look, news));
-    let mut problems: Vec<_> = look.problems().collect();
+    let mut paragraphs = Vec::from_iter(what_happened(poll, news));
+    let mut problems: Vec<_> = poll.problems().collect();
     if let News::Warning { host, .. } = news {
-        problems.sort_by_key(|problem| look.host_of(problem) != host);
+        problems.sort_by_key(|problem| poll.host_of(problem) != host);
     } else if is_blind {
         // These say what clients get, which this host cannot know.
         problems.retain(|problem| problem.name != Name::NobodyServes.as_str());
     }
     problems.truncate(MAX_PROBLEMS);
     paragraphs.extend(problems.iter().map(|problem| format!("{node} reports: {}.", problem.text)));
-    if state == State::Warning && look.problems().next().is_none() {
-        paragraphs.extend(unready_hosts(look));
+    if state == State::Warning && poll.problems().next().is_none() {
+        paragraphs.extend(unready_hosts(poll));
     }
     if severity(state).max(least) > Severity::Info {
         paragraphs.push(format!("For more, run `vipctl status` and `vipctl events` on {node}."));
     }
 
     Alert {
-        group: look.group.name.clone(),
+        group: poll.group.name.clone(),
         kind: news.kind(),
         severity: severity(state).max(least),
-        headline: if is_blind { blind_headline(look, &label) } else { headline(look, &label) },
+        headline: if is_blind { blind_headline(poll, &label) } else { headline(poll, &label) },
         details: paragraphs.join("\n\n"),
-        raised_at: look.now,
+        raised_at: poll.now,
         since,
-        was_cut_off: look.summary.is_cut_off(),
+        was_cut_off: poll.summary.is_cut_off(),
     }
 }
 
-fn blind_headline(look: &Look<'_>, label: &str) -> String {
-    let unheard: Vec<_> = look.unheard_nodes().map(|node| node.name.as_str()).collect();
-    let fault = if look.has_condition(&Name::NoCarrier) {
+fn blind_headline(poll: &Poll<'_>, label: &str) -> String {
+    let unheard: Vec<_> = poll.unheard_nodes().map(|node| node.name.as_str()).collect();
+    let fault = if poll.has_condition(&Name::NoCarrier) {
         "has no carrier".to_owned()
-    } else if look.details.evidence.is_isolated || unheard.is_empty() {
+    } else if poll.details.evidence.is_isolated || unheard.is_empty() {
         "reaches no other machine".to_owned()
     } else {
         format!("does not hear {}", unheard.join(" and "))
     };
-    let (node, group) = (&look.status.node, look.group.title());
+    let (node, group) = (&poll.status.node, poll.group.title());
     format!("{label}: {node} {fault}, and does not know whether {group} is served")
 }
 
 /// What a host that cannot know can still say about the clients.
-fn guess(look: &Look<'_>) -> String {
-    let node = &look.status.node;
-    if look.details.evidence.address == AddressAnswer::Answers {
+fn guess(poll: &Poll<'_>) -> String {
+    let node = &poll.status.node;
+    if poll.details.evidence.address == AddressAnswer::Answers {
         "The address still answers, so another host probably serves it.".to_owned()
-    } else if look.group.holder.is_some() {
+    } else if poll.group.holder.is_some() {
         format!(
             "{node} has the address. If only the other host has failed, {node} serves the clients. If \
              {node} has lost its network, the other host does."
@@ -133,10 +133,10 @@ fn guess(look: &Look<'_>) -> String {
 }
 
 /// The alert of the last node that stops.
-pub(super) fn last(look: &Look<'_>) -> Alert {
-    let (node, group) = (&look.status.node, look.group.title());
+pub(super) fn last(poll: &Poll<'_>) -> Alert {
+    let (node, group) = (&poll.status.node, poll.group.title());
     Alert {
-        group: look.group.name.clone(),
+        group: poll.group.name.clone(),
         kind: Kind::Down,
         severity: Severity::Error,
         headline: format!(
@@ -146,27 +146,27 @@ pub(super) fn last(look: &Look<'_>) -> Alert {
             "Clients get no answer. If the hosts only reboot, the first one that serves again will \
                   say so. Otherwise, start them and vipd."
                 .to_owned(),
-        raised_at: look.now,
-        since: look.now,
+        raised_at: poll.now,
+        since: poll.now,
         was_cut_off: false,
     }
 }
 
 /// The reason for a warning that no problem explains.
-fn unready_hosts<'a>(look: &Look<'a>) -> impl Iterator<Item = String> + use<'a> {
-    let unready = look.summary.hosts.iter().filter(|host| !host.state.seems_well());
+fn unready_hosts<'a>(poll: &Poll<'a>) -> impl Iterator<Item = String> + use<'a> {
+    let unready = poll.summary.hosts.iter().filter(|host| !host.state.seems_well());
     unready.map(|host| format!("{} is not ready to take over at the moment.", host.name))
 }
 
 /// What clients notice, unless the verdict or the first problem says that.
-fn what_happened(look: &Look<'_>, news: News<'_>) -> Option<String> {
+fn what_happened(poll: &Poll<'_>, news: News<'_>) -> Option<String> {
     Some(match news {
-        News::Down if look.group.holder.is_none() && look.summary.is_cut_off() => {
+        News::Down if poll.group.holder.is_none() && poll.summary.is_cut_off() => {
             "Clients probably get no answer.".to_owned()
         }
-        News::Down if look.group.holder.is_none() => "Clients get no answer.".to_owned(),
+        News::Down if poll.group.holder.is_none() => "Clients get no answer.".to_owned(),
         News::Down | News::Warning { .. } => return None,
-        News::CutOff => guess(look),
+        News::CutOff => guess(poll),
         News::Restarted { .. } => {
             "Clients are served again, after a time in which no host served them.".to_owned()
         }
@@ -178,7 +178,7 @@ fn what_happened(look: &Look<'_>, news: News<'_>) -> Option<String> {
             format!("Clients are served again. The address was DOWN for about {}.", seconds(outage))
         }
         News::Resolved { after, outage } => {
-            let what = if look.group.state == State::Ok {
+            let what = if poll.group.state == State::Ok {
                 "All is well again"
             } else {
                 "The reported trouble has ended"

@@ -46,6 +46,8 @@ pub(crate) enum Outcome {
     AgreedUntold,
     /// They agree that the port is closed, but no other host has it open either.
     Shared,
+    /// The holder has had a new client on that port since.
+    OpenToClients,
     /// Another backup gets answers.
     Disputed,
     /// Neither.
@@ -123,8 +125,8 @@ fn unanswered(
         }
         (_, _, Reach::Ip) => {
             format!(
-                "Check whether the proxy on {holder} is full, or its firewall drops that port, and that it \
-                 listens on {address}"
+                "Check whether the proxy on {holder} is full, or its firewall drops that port or limits \
+                 connections, and that it listens on {address}"
             )
         }
         _ => format!("Check the firewall and the routes of {holder}"),
@@ -146,6 +148,15 @@ fn unanswered(
             what,
             "That port is closed on every host, so nothing moves",
             "Open it, or name the port of your clients in the check",
+        ),
+        Outcome::OpenToClients => warn(
+            name,
+            what,
+            "New clients have got through since, so nothing moves, but vipd would not notice if the \
+             port closed for them, too",
+            format!(
+                "Let {backups} through the firewall of {holder}, and look for a ban or a limit on connections"
+            ),
         ),
         Outcome::Disputed => {
             warn(name, what, "Another backup gets answers, so nothing moves", step)

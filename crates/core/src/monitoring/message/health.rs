@@ -85,6 +85,7 @@ pub(crate) enum Fitness<'a> {
     ClientsWait { node: Option<&'a str>, is_stalled: bool },
     PortGone { check: &'a str, found: &'a str },
     NoServerUp { node: Option<&'a str> },
+    BackendDown { holder: &'a str, backends: Vec<&'a str>, other: Option<&'a str> },
     TakenWithClosedPort,
     TakenWithoutRoute,
     Fit { after: Duration },
@@ -127,7 +128,7 @@ impl From<Fitness<'_>> for Words {
             ),
             Fitness::MovesPaused { group, pause } => moves_paused(group, pause),
             Fitness::ProxyFull { node, found, proxy } => proxy_full(node, found, proxy),
-            Fitness::ClientsWait { node, is_stalled } => clients_wait(node, is_stalled),
+            Fitness::ClientsWait { node, is_stalled } => clients_wait(node, is_stalled).about(node),
             Fitness::PortGone { check, found } => port_gone(check, found),
             Fitness::NoServerUp { node } => warn(
                 Name::NoServerUp,
@@ -136,6 +137,9 @@ impl From<Fitness<'_>> for Words {
                 "Repair the servers, or the network between them and the proxy",
             )
             .about(node),
+            Fitness::BackendDown { holder, backends, other } => {
+                backend_down(holder, &backends, other).about(holder)
+            }
             Fitness::TakenWithClosedPort => taken_with_closed_port(),
             Fitness::TakenWithoutRoute => taken_without_route(),
             Fitness::Fit { after } => info(
@@ -163,15 +167,14 @@ impl From<Fitness<'_>> for Words {
 fn moves_paused(group: &str, pause: Duration) -> Words {
     warn(
         Name::MovesPaused,
-        "a check fails on whichever host has the address, so the proxy is probably \
-         overloaded",
+        "a check has failed on each host while it had the address, as happens in an overload",
         format!(
             "Each move cuts all connections, so the address stays for {} after its last \
              move",
             format_in_sentence(pause)
         ),
         format!(
-            "Raise the limits of the proxy, or reduce the load. To allow a move now, run \
+            "Look at the load of the proxy, and at the application. To allow a move now, run \
              `vipctl cleanup {group}`"
         ),
     )
@@ -191,12 +194,13 @@ fn proxy_full(node: Option<&str>, found: &str, proxy: Option<&config::Proxy>) ->
 /// `node` is the other host whose proxy is meant.
 fn clients_wait(node: Option<&str>, is_stalled: bool) -> Words {
     let host = node.unwrap_or("this host");
-    let step = "Look at the log of the proxy, at its load, and at the application behind it";
+    let step = "Look at the log of the proxy, at its load, and at the servers behind it: they may be slow, \
+                out of reach, or at their limit of connections";
     if is_stalled {
         return error(
             Name::ClientsWaiting,
             format!(
-                "the proxy on {host} serves nobody: it hangs, has no free files, or waits for the application"
+                "the proxy on {host} accepts nobody: it hangs, has no free files, or waits for the application"
             ),
             "New clients are not served. The address stays, because vipd cannot tell which",
             format!("{step}. If it hangs, restart it"),
@@ -215,9 +219,34 @@ fn port_gone(check: &str, found: &str) -> Words {
     warn(
         Name::PortGone,
         format!("{found}, and no other host was found on which check {check} passes"),
-        "Clients of its other ports are served, and the address stays",
+        "Clients of that port are refused. The address stays until another host has the port",
         "If that is intended, correct the check's `port` and `test-port`, or the addresses, in the file, \
          and run `vipctl apply`. Until then, a hang on a backup may go unnoticed",
+    )
+}
+
+/// `other` is a host that has not lost these backends.
+fn backend_down(holder: &str, backends: &[&str], other: Option<&str>) -> Words {
+    let noun = if backends.len() == 1 { "backend" } else { "backends" };
+    let what =
+        format!("HAProxy on {holder} has no server up for the {noun} {}", backends.join(", "));
+
+    let Some(other) = other else {
+        return warn(
+            Name::BackendDown,
+            format!("{what}, and does not check its other servers"),
+            "vipd cannot tell whether clients are served, so the address stays",
+            "Repair those servers, or add `check` to the ones that your clients need",
+        );
+    };
+    warn(
+        Name::BackendDown,
+        format!("{what}, unlike that on {other}"),
+        "Their clients get errors or a backup server. The address stays, because other backends work",
+        format!(
+            "Repair the way from {holder} to those servers. To have the address move for a backend, \
+             name it with the key `backend` in a `haproxy` check"
+        ),
     )
 }
 

@@ -116,6 +116,7 @@ names! {
     ClientsWaiting = "clients-waiting",
     PortGone = "port-gone",
     NoServerUp = "no-server-up",
+    BackendDown = "backend-down",
     ProxyDied = "proxy-died",
     ProxyRenewed = "proxy-renewed",
     FailedOften = "failed-often",

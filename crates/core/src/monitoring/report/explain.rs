@@ -10,11 +10,11 @@ use vipd_formats::wire::peer::health::ProxyState;
 use vipd_formats::wire::peer::pair::{PairRole, PairState};
 
 use crate::health::check::CheckState;
-use crate::health::peers::{self, UNSETTLED};
 use crate::health::rank::Rank;
 use crate::health::standing::Standing;
 use crate::lease::Lease;
 use crate::lease::groups::loan;
+use crate::lease::groups::obstacle::{UNSETTLED, own_obstacle};
 use crate::monitoring::message::duration::format_in_sentence;
 use crate::monitoring::message::words::{describe_failures, missing_proxy};
 use crate::monitoring::status::{CandidateStatus, NodeCheck};
@@ -180,8 +180,7 @@ impl View<'_> {
                 let mut own = self.host.groups().values().filter_map(|g| g.health.get(&role.name));
                 return own.any(|check| check.verdict == Some(false));
             }
-            let mut reported = self.peer_health.checks(now, node);
-            reported.any(|(name, check, _)| name == role.name && check.verdict == Some(false))
+            self.peer_health.check(now, node, &role.name).is_some_and(|check| check.fails())
         })
     }
 
@@ -335,7 +334,7 @@ impl View<'_> {
     fn cannot_win(&self, now: Instant, group: &Group, node: VoterIx) -> Option<String> {
         let lease = self.host.lease().filter(|_| group.is_leased() && !group.is_active())?;
         let is_free = self.host.active_node(now, group).is_none();
-        let own = peers::own_obstacle(self.gate, now, lease).filter(|_| node == self.host.me());
+        let own = own_obstacle(self.gate, now, lease).filter(|_| node == self.host.me());
         let shared = || {
             let is_settled = lease.is_settled();
             if is_settled { self.why_votes_are_missing(now) } else { Some(UNSETTLED.to_owned()) }
@@ -375,18 +374,14 @@ impl View<'_> {
         let failures = self.peer_health.failures(now, node, &group.config.name);
         state.failures =
             failures.map(|(count, ago, last)| (count, now.before(ago), last.to_owned()));
-        state.checks = self.peer_health.checks_on(now, node, (self.host.config(), group));
+        state.checks = self.checks_on(now, node, group);
         let phase = self.fencing.phase(node).and_then(fenced);
         state.against.extend(phase.map(str::to_owned));
         match self.host.lease().filter(|_| group.is_leased()) {
             Some(lease) => self.voter(now, lease, group, state),
             None => self.rival(now, group, state),
         }
-        state.against.extend(self.peer_health.node_problems(
-            now,
-            node,
-            (self.host.config(), group),
-        ));
+        state.against.extend(self.node_problems(now, node, group));
         state.against.dedup();
     }
 
@@ -409,7 +404,7 @@ impl View<'_> {
             && !self.lacks_role(now, group, voter)
         {
             let trouble = self.peer_health.trouble(now, state.node, &group.config.name);
-            let why = trouble.map_or("it reports that it cannot take part", |(why, _)| why);
+            let why = trouble.map_or("it reports that it cannot take part", |trouble| trouble.text);
             state.against.push(why.to_owned());
         }
     }
@@ -435,7 +430,7 @@ impl View<'_> {
             } else {
                 "a Backup in plain VRRP does not report its state"
             };
-            state.against.push(trouble.map_or(unknown, |(why, _)| why).to_owned());
+            state.against.push(trouble.map_or(unknown, |trouble| trouble.text).to_owned());
         }
     }
 }
@@ -497,7 +492,7 @@ fn own(now: Instant, group: &Group, state: &mut NodeState) {
         .collect();
     let scores = group.health.failing_scores();
     state.against.extend(scores.map(CheckState::describe_failure));
-    if group.fitness.flap_damping().recovers_at().is_some() && !group.is_active() {
+    if group.fitness.flap_damping.recovers_at().is_some() && !group.is_active() {
         state
             .against
             .push("it has only just recovered, and must stay healthy for a moment".to_owned());

@@ -1,8 +1,10 @@
 //! Builds the status and the explanations. Nothing here changes any state.
 
+mod backends;
 pub(crate) mod explain;
 pub mod lease_status;
 mod pair_status;
+mod peers;
 pub(crate) mod snapshot;
 pub(crate) mod unserved;
 pub(crate) mod witness;

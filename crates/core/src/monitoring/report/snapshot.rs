@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use vipd_formats::config::{Effect, EffectKind, ProxyKind, Run};
 use vipd_formats::types::{IfIndex, Instant};
+use vipd_formats::wire::peer::fact::Fact;
 
 use crate::addresses::kernel;
 use crate::addresses::links::Links;
@@ -16,9 +17,7 @@ use crate::fencing::Fencing;
 use crate::fencing::self_fence::SelfFence;
 use crate::health::check::CheckState;
 use crate::health::client_probe::ClientProbe;
-use crate::health::peers::{PeerHealth, UNSETTLED};
-use crate::health::standing::Standing;
-use crate::lease;
+use crate::health::peers::{PeerHealth, Report};
 use crate::lease::groups::gate_state::GateState;
 use crate::lease::groups::loan::Loan;
 use crate::lease::groups::refused::{self, RefusedVoters};
@@ -98,52 +97,6 @@ impl View<'_> {
         }
     }
 
-    /// The other nodes that cannot serve a group.
-    fn peer_conditions(&self, now: Instant, group: &Group) -> Vec<Condition> {
-        // During the first start no node can serve, which has a condition of its own.
-        if self.host.lease().is_some_and(|lease| !lease.is_settled()) {
-            return Vec::new();
-        }
-        // A check that fails here, too, has a condition of its own.
-        let fails_here = |name: &str| group.health.failing().any(|check| &*check.name == name);
-        let is_shared = |node| {
-            let mut checks = self.peer_health.checks(now, node);
-            checks.any(|(name, check, _)| check.verdict == Some(false) && fails_here(name))
-        };
-        let is_silent = |voter| match self.host.lease() {
-            Some(lease) => !lease.is_alive(now, voter),
-            None => !self.is_running(now, voter),
-        };
-        let broken = self.host.others().filter(|voter| !is_silent(*voter)).filter_map(|voter| {
-            let (node, name) = (self.host.voter_name(voter), &group.config.name);
-            let (why, since) = self.peer_health.trouble(now, voter, name)?;
-            // Its vote shows that it has been in contact since it sent that.
-            let peer = self.host.lease().and_then(|lease| lease.peers().get(voter.index()));
-            if why == UNSETTLED && peer.and_then(lease::Peer::head).is_some_and(|head| head.votes) {
-                return None;
-            }
-
-            let fact = Fitness::PeerUnfit { node: &node, why };
-            let is_own = self.operator.forbidden(now, name, &node).is_none() && !is_shared(voter);
-            is_own.then(|| Condition::new(since, fact))
-        });
-        let full = self.host.others().filter(|voter| !is_silent(*voter)).filter_map(|voter| {
-            let (found, since) = self.peer_health.full_proxy(now, voter, group)?;
-            let (node, proxy) = (self.host.voter_name(voter), group.config.proxy.as_ref());
-            Some(Condition::new(since, Fitness::ProxyFull { node: Some(&node), found, proxy }))
-        });
-        let waiting = self.host.others().filter(|voter| !is_silent(*voter)).filter_map(|voter| {
-            let standing = self.standing(now, group, voter)?;
-            if !matches!(standing, Standing::Slow | Standing::Stalled) {
-                return None;
-            }
-            let since = self.peer_health.standing_since(voter, &group.config.name)?;
-            let (node, is_stalled) = (self.host.voter_name(voter), standing == Standing::Stalled);
-            Some(Condition::new(since, Fitness::ClientsWait { node: Some(&node), is_stalled }))
-        });
-        broken.chain(full).chain(waiting).collect()
-    }
-
     /// What keeps another node, which holds the group, from serving its clients.
     fn holder_condition(&self, now: Instant, group: &Group) -> Option<Condition> {
         let holder = self.host.active_node(now, group)?;
@@ -171,7 +124,7 @@ impl View<'_> {
             }
         }
 
-        let since = self.peer_health.without_servers(now, node, group)?;
+        let since = self.failing_fact(now, node, group, |check| Fact::Servers { check })?.since;
         Some(Condition::new(since, Fitness::NoServerUp { node: Some(&holder) }))
     }
 
@@ -267,9 +220,9 @@ impl View<'_> {
             checks: group.health.checks().iter().map(check_status).collect(),
             recovering: group
                 .fitness
-                .flap_damping()
+                .flap_damping
                 .recovers_at()
-                .map(|at| (at, group.fitness.flap_damping().relapses())),
+                .map(|at| (at, group.fitness.flap_damping.relapses())),
             candidates,
             outlook,
             routing: self.routing.status(self.host, group),
@@ -296,6 +249,7 @@ impl View<'_> {
 
         all.extend(self.peer_conditions(now, group));
         all.extend(self.holder_condition(now, group));
+        all.extend(self.lost_backends(now, group));
         all.extend(
             group.pair.peers().iter().filter_map(|peer| self.pair_condition(now, group, peer)),
         );
@@ -309,13 +263,11 @@ impl View<'_> {
     /// The condition for another machine that answers for an address of the group.
     fn conflict(&self, now: Instant, group: &Group) -> Option<Condition> {
         let Some((seen, mac)) = group.conflict(now) else {
-            let mut reports = self
-                .host
-                .others()
-                .filter_map(|node| self.peer_health.conflict(now, node, &group.config.name));
-            return reports
-                .next()
-                .map(|(what, since)| Condition::new(since, Neighbour::ConflictReported(what)));
+            let fact = Fact::Conflict { group: &group.config.name };
+            let mut reports =
+                self.host.others().filter_map(|node| self.peer_health.fact(now, node, fact));
+            let Report { since, text, .. } = reports.find(Report::fails)?;
+            return Some(Condition::new(since, Neighbour::ConflictReported(text)));
         };
         let node = self.host.peers.iter().find(|peer| peer.has(mac)).map(|peer| peer.name.as_str());
         Some(Condition::new(seen.since, Neighbour::Conflict { ip: seen.from, mac, node }))
@@ -436,8 +388,8 @@ fn group_conditions(now: Instant, group: &Group, links: &Links) -> Vec<Condition
         let fact = message::Address::Trouble(spec.ip, links.get(spec.index), trouble);
         all.push(Condition::new(group.since(), fact));
     }
-    if let Some(at) = group.fitness.flap_damping().recovers_at().filter(|_| !group.is_active()) {
-        let (relapses, preempt) = (group.fitness.flap_damping().relapses(), group.config.preempt);
+    if let Some(at) = group.fitness.flap_damping.recovers_at().filter(|_| !group.is_active()) {
+        let (relapses, preempt) = (group.fitness.flap_damping.relapses(), group.config.preempt);
         all.push(Condition::new(
             now,
             Fitness::Recovering { left: at.since(now), relapses, preempt },
@@ -481,13 +433,13 @@ fn health_conditions(group: &Group) -> Vec<Condition> {
     let mut all = Vec::new();
     let words = |config| message::Proxy { config, group: &group.config.name };
     if let Some((proxy, why)) = group.proxy.as_ref().and_then(|p| Some((p, why::proxy_down(p)?))) {
-        let since = group.fitness.unfit_since().unwrap_or(proxy.since());
+        let since = group.fitness.unfit_since.unwrap_or(proxy.since());
         all.push(Condition::new(since, words(&proxy.config).is(ProxyState::Down(&why))));
     }
     if let Some(proxy) = group.proxy.as_ref().filter(|proxy| proxy.is_stopped_by_operator()) {
         all.push(Condition::new(proxy.since(), words(&proxy.config).is(ProxyState::LeftStopped)));
     }
-    if let Some(since) = group.fitness.unfit_since() {
+    if let Some(since) = group.fitness.unfit_since {
         all.push(Condition::new(since, why::unfit_words(group)));
     }
     for check in group.health.checks().iter().filter(|k| k.fails() && k.effect != Effect::Role) {

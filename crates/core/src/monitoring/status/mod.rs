@@ -868,7 +868,7 @@ pub struct Condition {
 impl Condition {
     /// Whether some clients would not be served by the host that it is about.
     pub fn is_flaw(&self) -> bool {
-        matches!(self.name, Name::PortClosed | Name::NoDefaultRoute)
+        matches!(self.name, Name::PortClosed | Name::NoDefaultRoute | Name::ClientsWaiting)
     }
 
     /// Whether it shows that the files of the hosts differ, as they do for a moment in each change.

@@ -50,11 +50,11 @@ pub(super) fn verdict(group: &Group, summary: &Summary) -> String {
         );
     }
 
-    for_new_clients(&name, holder, group)
+    for_new_clients(&name, holder, group, summary)
 }
 
 /// The verdict on a holder whose proxy runs and passes its checks.
-fn for_new_clients(name: &str, holder: &str, group: &Group) -> String {
+fn for_new_clients(name: &str, holder: &str, group: &Group, summary: &Summary) -> String {
     let standing = group.standing.as_ref().and_then(Reported::known);
     if standing == Some(Standing::Stalled) {
         return format!(
@@ -80,8 +80,35 @@ fn for_new_clients(name: &str, holder: &str, group: &Group) -> String {
                 "{name} is served by {holder}, but SOME NEW CLIENTS ARE NOT SERVED: its proxy is full"
             )
         }
-        (State::Ok | State::Warning, true) => format!("{name} is served by {holder}"),
+        (State::Ok | State::Warning, true) => match partial_outage(holder, group, summary) {
+            Some(outage) => format!("{name} is on {holder}, but {outage}"),
+            None => format!("{name} is served by {holder}"),
+        },
     }
+}
+
+/// What some clients of a holder meet, and why, if that moves nothing.
+fn partial_outage(holder: &str, group: &Group, summary: &Summary) -> Option<String> {
+    let standing = group.standing.as_ref().and_then(Reported::known);
+    if standing == Some(Standing::Slow) {
+        return Some("NEW CLIENTS WAIT: its proxy does not answer them in time".to_owned());
+    }
+
+    for problem in summary.problems.iter().filter(|problem| problem.troubles(&group.name)) {
+        let name = Name::from(problem.name.as_str());
+        let is_about_holder = problem.host.as_deref() == Some(holder);
+        let effect = if name == Name::PortGone && standing == Some(Standing::PortGone) {
+            "SOME CLIENTS ARE REFUSED"
+        } else if is_about_holder && matches!(name, Name::PortClosed | Name::BackendDown) {
+            "SOME CLIENTS MAY NOT BE SERVED"
+        } else {
+            continue;
+        };
+
+        let first_sentence = problem.text.split(". ").next().unwrap_or_default();
+        return Some(format!("{effect}: {first_sentence}"));
+    }
+    None
 }
 
 fn without_holder(name: &str, group: &Group, summary: &Summary) -> String {

@@ -1,6 +1,5 @@
 //! The inputs and outputs of the core.
 
-pub mod activity;
 pub mod decisions;
 pub mod drain;
 pub mod fencing;
@@ -11,7 +10,7 @@ pub mod reach;
 pub mod routing;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -111,8 +110,6 @@ pub enum Event<'a> {
     Drain(DrainEvent),
     /// The host shuts down: drain the groups that have `graceful`, and then stop.
     Shutdown,
-    /// Whether this host serves at least some clients of a group.
-    ClientsServed(GroupId, bool),
     /// The result of a check.
     CheckResult(CheckResult),
     /// What the client probe has received.
@@ -168,7 +165,6 @@ impl Event<'_> {
             Self::Watchdog(event) => Event::Watchdog(event.clone()),
             Self::Move(group, to) => Event::Move(group.clone(), *to),
             Self::Drill(group) => Event::Drill(group.clone()),
-            Self::ClientsServed(group, some) => Event::ClientsServed(*group, *some),
             Self::Drain(event) => Event::Drain(event.clone()),
             Self::CheckResult(event) => Event::CheckResult(event.clone()),
             Self::ClientProbe(event) => Event::ClientProbe(event.clone()),
@@ -206,7 +202,12 @@ pub enum ProbeEvent {
     Ports(Vec<u16>),
     /// The TCP ports on which the proxy of each group serves clients on this host, by the group's name.
     ProxyPorts(BTreeMap<String, Vec<u16>>),
+    /// The result of an [`Action::AwaitClient`].
+    NewClient(GroupId, IpAddr),
 }
+
+/// How long an [`Action::AwaitClient`] lasts.
+pub const CLIENT_WATCH_TIME: Duration = Duration::from_secs(5);
 
 /// The state of the watchdog.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -560,8 +561,9 @@ pub enum Action {
     FindLocalClients(GroupId, Vec<IpAddr>),
     /// Count the connections that a draining host has left. Answered by [`DrainEvent::Counted`].
     CountConnections(CountRequest),
-    /// Look at the connections to these addresses of a group. Answered by [`Event::ClientsServed`].
-    LookAtClients(GroupId, Vec<IpAddr>),
+    /// Watch for [`CLIENT_WATCH_TIME`] whether another machine opens a connection to this address of a
+    /// group. Answered by [`ProbeEvent::NewClient`] if one does.
+    AwaitClient(GroupId, SocketAddr),
     /// Save a vote so that it survives this process, before it is sent. Done before the next
     /// action.
     SaveVote {
@@ -724,7 +726,7 @@ impl Action {
             | Self::ListenForTestFrames
             | Self::FindLocalClients(..)
             | Self::CountConnections(_)
-            | Self::LookAtClients(..)
+            | Self::AwaitClient(..)
             | Self::RunChecksNow(_)
             | Self::EndSessions { .. }
             | Self::ResetHost { .. }

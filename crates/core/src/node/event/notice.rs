@@ -2,24 +2,30 @@
 
 use serde::{Deserialize, Serialize};
 use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::fact::Fact;
 use vipd_formats::wire::peer::name_hash;
 
 /// A fact about a host. The others know it for as long as that host repeats it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
-    /// The hash of what it is about. These words are a part of the protocol.
+    /// The number of its [`Fact`].
     pub(crate) subject: u64,
     pub(crate) since: Instant,
     pub(crate) detail: String,
 }
 
 impl Notice {
-    pub(crate) fn new(subject: &str, since: Instant) -> Self {
-        Self { subject: name_hash(subject), since, detail: String::new() }
+    pub(crate) fn new(fact: Fact<'_>, since: Instant) -> Self {
+        Self::named(&fact.to_string(), since)
     }
 
-    pub(crate) fn is_about(&self, subject: &str) -> bool {
-        self.subject == name_hash(subject)
+    /// The same for a fact whose name was stored.
+    pub(crate) fn named(fact: &str, since: Instant) -> Self {
+        Self { subject: name_hash(fact), since, detail: String::new() }
+    }
+
+    pub(crate) fn is_about(&self, fact: Fact<'_>) -> bool {
+        self.subject == fact.id()
     }
 }
 
@@ -30,14 +36,14 @@ pub struct PeerNotices(pub(crate) Vec<(String, Notice)>);
 impl PeerNotices {
     pub(crate) fn about<'a>(
         &'a self,
-        subject: &str,
+        fact: Fact<'_>,
     ) -> impl Iterator<Item = &'a (String, Notice)> + use<'a> {
-        let hash = name_hash(subject);
+        let hash = fact.id();
         self.0.iter().filter(move |(_, notice)| notice.subject == hash)
     }
 
-    /// The latest time that any host names for a subject.
-    pub(crate) fn latest(&self, subject: &str) -> Option<Instant> {
-        self.about(subject).map(|(_, notice)| notice.since).max()
+    /// The latest time that any host names for a fact.
+    pub(crate) fn latest(&self, fact: Fact<'_>) -> Option<Instant> {
+        self.about(fact).map(|(_, notice)| notice.since).max()
     }
 }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use vipd_formats::types::{Instant, Voters};
 
+use crate::health::check::CheckState;
 use crate::health::standing::Standing;
 use crate::monitoring::message;
-use crate::node::event::Action;
 use crate::node::out::Out;
 
 use super::Group;
@@ -27,10 +27,6 @@ impl Group {
         }
 
         self.health.pause_restarts(self.fitness.brake.pause().is_some());
-        if self.fitness.brake.take_look(now) {
-            let addresses = self.config.addresses.iter().map(|address| address.ip).collect();
-            out.push(Action::LookAtClients(self.id, addresses));
-        }
         if let Some(pause) = self.fitness.take_new_pause(now, &self.config, &self.health) {
             self.note(now, message::Fitness::MovesPaused { group: &self.config.name, pause }, out);
         }
@@ -39,18 +35,18 @@ impl Group {
     /// Whether the trouble of this holder, if any, may have come with the address. No other is braked.
     fn may_suffer_from_clients(&self) -> bool {
         let standing = self.standing();
-        let is_new_hang = standing == Standing::Hung
-            && self.health.failing().all(|check| check.sign_since >= self.since() + SETTLING_TIME);
-        standing.may_follow_clients() && !is_new_hang
+        if standing == Standing::Hung {
+            let settled_at = self.since() + SETTLING_TIME;
+            return self.health.failing().any(|check| check.sign_since < settled_at);
+        }
+
+        let lacks_port = self.health.failing().any(CheckState::watches_port);
+        standing.may_follow_clients() && !lacks_port
     }
 
     /// The length of the pause that the holder makes, which may be this host.
     pub(crate) fn pause_of_holder(&self, now: Instant) -> Option<Duration> {
-        if self.is_active() {
-            self.fitness.reported_pause()
-        } else {
-            self.pair.pause_of_holder(now)
-        }
+        if self.is_active() { self.fitness.reported_pause } else { self.pair.pause_of_holder(now) }
     }
 
     /// The nodes to which no failure may move the group. The brake is that of the group whose penalty
@@ -59,11 +55,5 @@ impl Group {
         self.affinity
             .braked_if_worse_than(self.penalty())
             .unwrap_or(self.fitness.own_braked_nodes())
-    }
-
-    /// Takes the answer to [`Action::LookAtClients`].
-    pub(crate) fn record_clients(&mut self, now: Instant, serves_some: bool, out: &mut Out<'_>) {
-        self.fitness.brake.record_look(now, serves_some);
-        self.settle(now, out);
     }
 }

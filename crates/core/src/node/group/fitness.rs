@@ -33,7 +33,7 @@ impl Group {
             has_address_trouble: self.addresses.trouble().is_some(),
             proxy,
             health: &self.health,
-            reachability: self.fitness.client_limits().standing(),
+            reachability: self.fitness.client_limits.standing(),
             lacks_route: self.fitness.lacks_route,
         })
     }
@@ -84,7 +84,7 @@ impl Group {
     /// Whether another host holds the group and can serve it.
     pub(super) fn is_served_elsewhere(&self, now: Instant) -> bool {
         if self.is_leased() {
-            !self.is_active() && self.fitness.holder_rank().is_some_and(|rank| !rank.is_unfit())
+            !self.is_active() && self.fitness.holder_rank.is_some_and(|rank| !rank.is_unfit())
         } else {
             self.advertisers(now).any(|heard| heard.priority > Priority::LEAST)
         }
@@ -154,12 +154,12 @@ impl Group {
         let is_last = self.has_failed_too_often() || self.lacks_proxy();
         let for_proxy = if is_last { Rank::LAST_RESORT } else { 0 };
         let history =
-            self.fitness.flap_damping().penalty().max(for_proxy).max(self.health.unknown_penalty());
+            self.fitness.flap_damping.penalty().max(for_proxy).max(self.health.unknown_penalty());
 
         // A service that runs only on the holder is not known to work here. If the other proxies hang in
         // turn, their failures end the moves.
         let runs_here = self.proxy.as_ref().is_none_or(|proxy| proxy.config.run == Run::Always);
-        let may_stand_in = self.fitness.is_holder_down && runs_here && !is_last;
+        let may_stand_in = self.health.is_holder_worse && runs_here && !is_last;
         self.standing().penalty_of_backup(self.penalty().max(history), may_stand_in)
     }
 
@@ -172,13 +172,12 @@ impl Group {
     /// Since when clients get no answer through this host, as far as the proxy and the checks show.
     pub(crate) fn down_since(&self) -> Option<Instant> {
         let proxy = self.proxy.as_ref().and_then(ProxySupervisor::down_since);
-        let served_at = self.fitness.brake.last_served();
-        let unreachable = self.fitness.client_limits().fault.as_ref().map(|fault| fault.down_since);
+        let unreachable = self.fitness.client_limits.fault.as_ref().map(|fault| fault.down_since);
         proxy
             .into_iter()
             .chain(unreachable)
             .chain(self.health.lacks_servers_since())
-            .chain(self.health.failing().map(|check| check.down_since.max(served_at)))
+            .chain(self.health.failing().map(|check| check.down_since))
             .min()
     }
 
@@ -199,7 +198,7 @@ impl Group {
     pub(crate) fn takeover_policy(&self) -> TakeoverPolicy {
         let is_owner = self.effective_priority() == Priority::OWNER;
         // A holder applies the policy to the others.
-        let is_held_back = self.fitness.client_limits().hold.is_some() && !self.is_active();
+        let is_held_back = self.fitness.client_limits.hold.is_some() && !self.is_active();
         let preempts = (self.config.preempt && !is_held_back).then_some(self.config.preempt_delay);
         TakeoverPolicy {
             stickiness: self.config.stickiness,
@@ -215,7 +214,7 @@ impl Group {
         holder: Option<Rank>,
         out: &mut Out<'_>,
     ) {
-        self.fitness.set_holder_rank(holder);
+        self.fitness.holder_rank = holder;
         if let Some(holder) = holder {
             self.hasten_recovery(now, holder);
         }
@@ -250,7 +249,7 @@ impl Group {
         self.fitness.brake.record_run(&self.health, result);
         if change.is_some() && self.health.is_confirmed() {
             // This host may no longer be the healthier one.
-            self.recheck_if_better(now, self.fitness.holder_rank(), out);
+            self.recheck_if_better(now, self.fitness.holder_rank, out);
         }
 
         let waiting = self.state() == State::Init { start_at: None };
@@ -300,7 +299,7 @@ impl Group {
 
     /// Logs when this host becomes unfit and when it is fit again.
     pub(super) fn note_fitness(&mut self, now: Instant, out: &mut Out<'_>) {
-        let unfit_since = self.fitness.unfit_since();
+        let unfit_since = self.fitness.unfit_since;
         self.fitness.update(now, self.penalty(), &self.health, self.lifecycle.held_since());
 
         match (self.is_fit(), unfit_since) {
@@ -318,7 +317,7 @@ impl Group {
         limits: ClientLimits,
         out: &mut Out<'_>,
     ) {
-        self.fitness.set_client_limits(limits);
+        self.fitness.client_limits = limits;
         self.settle(now, out);
     }
 }

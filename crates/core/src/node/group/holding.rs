@@ -118,7 +118,7 @@ impl Group {
     /// When [`Group::review_holding`] may decide otherwise without an event.
     pub(super) fn review_at(&self) -> Option<Instant> {
         let tries_unknown = !self.is_fit() && self.has_passive_routers();
-        let yield_at = if tries_unknown { self.fitness.yield_at() } else { None };
+        let yield_at = if tries_unknown { self.fitness.yield_at } else { None };
         yield_at.into_iter().chain(self.pair.pending.deadline()).min()
     }
 }

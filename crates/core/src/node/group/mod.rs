@@ -232,7 +232,7 @@ impl Group {
             self.proxy_deadline(),
             self.health.excuses_end_at(),
             if self.pair.has_peers() { self.health.port_review_at() } else { None },
-            self.fitness.flap_damping().recovers_at(),
+            self.fitness.flap_damping.recovers_at(),
             self.fitness.brake.deadline(),
             self.failure_report_at(),
             cleanup_at,

@@ -79,7 +79,7 @@ pub(crate) fn sign_words(group: &Group, check: &CheckState) -> Option<Words> {
         Sign::NoServerUp => Some(Fitness::NoServerUp { node: None }.into()),
         Sign::Slow => Some(Fitness::ClientsWait { node: None, is_stalled: false }.into()),
         Sign::Stalled => Some(Fitness::ClientsWait { node: None, is_stalled: true }.into()),
-        Sign::Hung | Sign::PortGone | Sign::ServerUp => None,
+        Sign::Hung | Sign::Waiting | Sign::PortGone | Sign::ServerUp | Sign::OnlyUnchecked => None,
     }
 }
 
@@ -118,8 +118,7 @@ pub(crate) fn unfit_reason(group: &Group) -> String {
             if group.health.lacks_servers_since().is_some() {
                 failing.push("HAProxy has no server up, while another host has one".to_owned());
             }
-            failing
-                .extend(group.fitness.client_limits().fault.iter().map(|fault| fault.why.clone()));
+            failing.extend(group.fitness.client_limits.fault.iter().map(|fault| fault.why.clone()));
             if failing.is_empty() { "recovered".to_owned() } else { failing.join("; ") }
         }
     }

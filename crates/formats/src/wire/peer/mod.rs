@@ -8,11 +8,12 @@
 //! * [`keys`]: the secret that all voters share, and the keys derived from it.
 //! * [`decisions`]: decisions of operators.
 //! * [`health`]: the state of proxies and checks on a node.
+//! * [`fact`]: the names of all else that a node says about itself.
 //! * [`client_probe`]: what a node sees on the networks of the clients.
 //! * [`moved`]: why a group moved.
 //! * [`pair`]: the state of a group without a lease.
 //! * [`intent`]: what the holder needs to decide on a handover.
-//! * [`notice`]: what is only shown or reported to people.
+//! * [`notice`]: what other nodes need in order to tell people.
 //! * [`drain`]: a graceful move.
 //! * [`record`]: who votes.
 //! * [`channel`]: authenticates datagrams, and drops old and repeated ones.
@@ -27,6 +28,7 @@ pub mod connections;
 mod datagram;
 pub mod decisions;
 pub mod drain;
+pub mod fact;
 pub mod health;
 pub mod intent;
 pub mod keys;

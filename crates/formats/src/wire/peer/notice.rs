@@ -1,5 +1,5 @@
-//! What a node tells the others so that they can tell people. No notice moves an address, and releases
-//! before 0.4.0 skip them.
+//! What a node tells the others so that they can tell people. A host that learns from them that it lacks
+//! a port or a route is also chosen last. Releases before 0.4.0 skip them.
 //!
 //! ```text
 //! 0 fact    subject 8, age in milliseconds 8, length of the detail 1, the detail
@@ -20,7 +20,7 @@ pub const MAX_PORTS: usize = 8;
 pub enum NoticeEntry {
     /// Something that is true of the sender.
     Fact {
-        /// A hash of what it is about. A receiver ignores subjects that it does not know.
+        /// The number of a [`Fact`](super::fact::Fact). A receiver ignores subjects that it does not know.
         subject: u64,
         /// For how many milliseconds it has been true.
         age_ms: u64,

@@ -128,7 +128,16 @@ impl NetlinkSocket {
 
     /// Opens a socket that never blocks, and also receives the changes of the rtnetlink `groups`.
     pub(super) fn subscribe(groups: u32, receive_buffer: usize) -> io::Result<Self> {
-        let socket = Socket::new(NETLINK_ROUTE)?;
+        Self::subscribe_to(NETLINK_ROUTE, groups, receive_buffer)
+    }
+
+    /// The same for the groups of any protocol.
+    pub(crate) fn subscribe_to(
+        protocol: isize,
+        groups: u32,
+        receive_buffer: usize,
+    ) -> io::Result<Self> {
+        let socket = Socket::new(protocol)?;
         set_receive_buffer(&socket, receive_buffer)?;
         socket.set_non_blocking(true)?;
         Self::connect(socket, groups)
@@ -328,6 +337,19 @@ impl NetlinkSocket {
             self.timeout = Some(timeout);
         }
         Ok(())
+    }
+
+    /// Passes on the messages that wait at a subscribed socket, without a word of those that were lost.
+    pub(crate) fn drain(&mut self, mut each: impl FnMut(&[u8])) {
+        const MOST_DATAGRAMS: usize = 4096;
+
+        for _ in 0..MOST_DATAGRAMS {
+            match self.receive() {
+                Ok(datagram) => raw_messages(datagram).for_each(|message| each(message.payload())),
+                Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => {}
+                Err(_) => return,
+            }
+        }
     }
 
     /// Receives one datagram. `ENOBUFS` means that messages were lost.

@@ -4,6 +4,7 @@
 //!
 //! The messages are those of the kernel's `sock_diag` (`include/uapi/linux/inet_diag.h`).
 
+pub mod new_clients;
 pub mod proxy;
 
 use std::collections::BTreeSet;
@@ -13,14 +14,13 @@ use std::time::Duration;
 
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
-use vipd_core::node::event::activity::Activity;
 use vipd_core::node::event::drain::LocalUse;
 use vipd_formats::types::Instant;
 use vipd_formats::wire::peer::connections::Connection;
 
 use crate::system::clock;
 
-use super::netlink::attributes::{Bytes, attribute, u32_value};
+use super::netlink::attributes::{Bytes, u32_value};
 use super::netlink::socket::{End, Limit, NetlinkSocket, Request};
 
 /// For up to this many addresses the kernel gets one request each; for more, one request for all
@@ -38,9 +38,11 @@ const INODE_AT: usize = 68;
 /// The offset of `idiag_rqueue`, and that of the attributes which follow the structure.
 const UNREAD_AT: usize = 56;
 const ATTRIBUTES_AT: usize = 72;
-/// The attribute `INET_DIAG_INFO`, and the offset of `tcpi_last_data_sent` in its `struct tcp_info`.
+/// The attribute `INET_DIAG_INFO`, and the offsets of `tcpi_last_data_sent` and `tcpi_last_data_recv` in
+/// its `struct tcp_info`.
 const INFO: u16 = 2;
 const LAST_SENT_AT: usize = 44;
+const LAST_RECEIVED_AT: usize = 52;
 /// The offset of `idiag_ext` in a request, whose bits ask for attributes.
 const EXTENSIONS_AT: usize = 2;
 /// `INET_DIAG_REQ_BYTECODE`.
@@ -76,8 +78,6 @@ pub struct SocketId {
     state: u8,
     id: [u8; ID],
     inode: u32,
-    /// `None` unless it was asked for.
-    activity: Option<Activity>,
 }
 
 /// The result of closing the connections to released addresses.
@@ -106,19 +106,6 @@ pub fn unfinished(addresses: &[IpAddr], limit: Duration) -> io::Result<Vec<Conne
         // The client has got everything, and no program would read what it sends.
         let is_closed = u32::from(socket.state) == FIN_WAIT2 && socket.inode == 0;
         Connection::new(socket.local(), socket.remote()).filter(|_| !is_closed)
-    })
-}
-
-/// The connections to `addresses` that a program has accepted, as many as can be listed within `limit`.
-///
-/// # Errors
-/// The kernel refuses.
-pub fn activity(addresses: &[IpAddr], limit: Duration) -> io::Result<Vec<Activity>> {
-    let mut sock_diag = SockDiag { extensions: 1 << (INFO - 1), ..SockDiag::open(limit)? };
-    let states = 1 << ESTABLISHED | 1 << CLOSE_WAIT;
-    sock_diag.sockets(addresses, states, clock::now() + limit, |socket| {
-        // A connection gets its inode when it is accepted.
-        if socket.inode == 0 { None } else { socket.activity }
     })
 }
 
@@ -223,20 +210,13 @@ struct SockDiag {
     socket: NetlinkSocket,
     /// How long to wait for each datagram.
     wait: Duration,
-    /// The attributes that a list of connections includes.
-    extensions: u8,
     /// At which end its connections have the wanted addresses.
     side: Side,
 }
 
 impl SockDiag {
     fn open(wait: Duration) -> io::Result<Self> {
-        Ok(Self {
-            socket: NetlinkSocket::open(NETLINK_SOCK_DIAG)?,
-            wait,
-            extensions: 0,
-            side: Side::Local,
-        })
+        Ok(Self { socket: NetlinkSocket::open(NETLINK_SOCK_DIAG)?, wait, side: Side::Local })
     }
 
     fn sockets<T>(
@@ -263,7 +243,6 @@ impl SockDiag {
                     continue;
                 }
                 let mut request = request_head(family, states, &[0; ID]);
-                request[EXTENSIONS_AT] = self.extensions;
                 request.extend(condition.map(|ip| bytecode(side, ip)).unwrap_or_default());
                 self.exchange((BY_FAMILY, NLM_F_DUMP, &request), until, |_, message| {
                     found.extend(
@@ -329,25 +308,12 @@ fn bytecode(side: Side, ip: IpAddr) -> Vec<u8> {
     Bytes::default().with(BYTECODE, &bytes).0
 }
 
-fn read_activity(message: &[u8]) -> Option<Activity> {
-    let unread = u32_value(message.get(UNREAD_AT..)?)?;
-    let info = attribute(message.get(ATTRIBUTES_AT..)?, INFO)?;
-    let silent_ms = u32_value(info.get(LAST_SENT_AT..)?)?;
-    Some(Activity { has_unread: unread > 0, silent_for: Duration::from_millis(silent_ms.into()) })
-}
-
 impl SocketId {
     /// The socket of a `struct inet_diag_msg`.
     pub fn read(message: &[u8]) -> Option<Self> {
         let (family, state) = (*message.first()?, *message.get(1)?);
         let id: [u8; ID] = message.get(ID_AT..ID_AT + ID)?.try_into().ok()?;
-        Some(Self {
-            family,
-            state,
-            id,
-            inode: u32_value(message.get(INODE_AT..)?)?,
-            activity: read_activity(message),
-        })
+        Some(Self { family, state, id, inode: u32_value(message.get(INODE_AT..)?)? })
     }
 
     /// The address in the 16 bytes at `at`, with the port at `port`.

@@ -12,14 +12,13 @@ use crate::net::netlink::socket::NetlinkSocket;
 
 use super::{
     ATTRIBUTES_AT, BY_FAMILY, BYTECODE, CLOSE_WAIT, ESTABLISHED, EXTENSIONS_AT, FIN_WAIT1,
-    FIN_WAIT2, ID, INFO, LAST_SENT_AT, LISTEN, SocketId, UNREAD_AT, request_head,
+    FIN_WAIT2, ID, INFO, LAST_RECEIVED_AT, LAST_SENT_AT, LISTEN, SocketId, UNREAD_AT, request_head,
 };
 
 /// The offsets of `idiag_cookie` and `idiag_wqueue` in `struct inet_diag_msg`.
 const COOKIE_AT: usize = 44;
 const UNSENT_AT: usize = 60;
-/// The offsets of `tcpi_last_data_recv`, `tcpi_last_ack_recv` and `tcpi_bytes_acked` in `struct tcp_info`.
-const LAST_RECEIVED_AT: usize = 52;
+/// The offsets of `tcpi_last_ack_recv` and `tcpi_bytes_acked` in `struct tcp_info`.
 const LAST_ACK_AT: usize = 56;
 const ACKED_AT: usize = 120;
 /// The attribute `INET_DIAG_CGROUP_ID`, and the filter `INET_DIAG_BC_CGROUP_COND`.

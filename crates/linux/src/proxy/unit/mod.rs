@@ -44,6 +44,7 @@ const NOTICE_RECHECK: Duration = Duration::from_secs(2);
 pub use bus::Bus;
 pub use control::{Unmanageable, may_manage, without_process};
 pub(crate) use probe::UnitProbe;
+pub use probe::has_run_for;
 
 /// Handles one unit until the task is retired.
 pub(super) async fn run(bus: Bus, name: String, orders: Orders, report: Report) {

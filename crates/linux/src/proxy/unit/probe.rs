@@ -1,5 +1,7 @@
 //! Probes a unit for a check: whether it is active, and when that may have changed.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use futures_util::{FutureExt as _, StreamExt as _};
 
 use super::Bus;
@@ -63,6 +65,18 @@ impl UnitProbe {
             None => std::future::pending().await,
         }
     }
+}
+
+/// Whether a unit has been active or reloading for all of this time.
+///
+/// # Errors
+/// systemd cannot be reached.
+pub async fn has_run_for(unit: &str, time: Duration) -> Result<bool, String> {
+    let session = Session::open(Bus::System, unit.to_owned()).await?;
+    let now = session.read().await?;
+
+    let since = UNIX_EPOCH + Duration::from_micros(now.active_since_us);
+    Ok(now.running().is_some() && since.elapsed().is_ok_and(|age| age >= time))
 }
 
 impl Session {

@@ -56,6 +56,8 @@ pub(super) struct Snapshot {
     pub(super) load: Reported<LoadState>,
     pub(super) active: Reported<ActiveState>,
     pub(super) sub: String,
+    /// When it last became active, in microseconds of the wall clock. A reload does not change that.
+    pub(super) active_since_us: u64,
     pub(super) file: String,
     pub(super) triggered_by: Vec<String>,
     /// The units that start and stop with this one.
@@ -85,6 +87,10 @@ impl Snapshot {
             load: text(all, "LoadState").as_str().into(),
             active: text(all, "ActiveState").as_str().into(),
             sub: text(all, "SubState"),
+            active_since_us: all
+                .get("ActiveEnterTimestamp")
+                .and_then(|v| u64::try_from(v).ok())
+                .unwrap_or(0),
             file: text(all, "UnitFileState"),
             triggered_by: list(all, "TriggeredBy"),
             parts: list(all, "ConsistsOf"),

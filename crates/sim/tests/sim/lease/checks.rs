@@ -103,8 +103,7 @@ impl World {
                 passed,
                 verdict,
                 found,
-                silent_since: None,
-                sign: None,
+                ..CheckResult::default()
             };
             self.step(host, Event::CheckResult(result));
         }

@@ -10,11 +10,11 @@ use super::events::Happening;
 use super::{MS, S, Story};
 
 const WEB: &str = "web-server = '127.0.0.1:80'";
-const PROGRESS: &str = "progress = 'nginx.service'\nport = 80";
-const SOCKET: &str = "haproxy = '/run/admin.sock'";
+pub(super) const PROGRESS: &str = "progress = 'nginx.service'\nport = 80";
+pub(super) const SOCKET: &str = "haproxy = '/run/admin.sock'";
 
 /// A pair and a cluster of three, in which host 0 serves.
-fn clusters(unit: &str, check: &str) -> [Story; 2] {
+pub(super) fn clusters(unit: &str, check: &str) -> [Story; 2] {
     [(2, "interval = '1s'"), (3, "")].map(|(nodes, interval)| {
         let mut file = "cluster = { name = 'c', secret = '/s', lease = '3s' }\n".to_owned();
         file.extend(

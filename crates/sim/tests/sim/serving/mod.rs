@@ -9,6 +9,7 @@
 
 mod alerts;
 mod care;
+mod comparing;
 mod events;
 mod file;
 mod incidents;

@@ -84,6 +84,8 @@ pub(super) struct Watch {
     served_at: Instant,
     /// When each host may last have been able to serve.
     able_at: [Instant; 3],
+    /// When each host last had a failing check besides all those of another host.
+    worse_at: [Instant; 3],
     /// When the proxy of each host last seemed to run, and last did not run.
     ran_at: [Instant; 3],
     down_at: [Instant; 3],
@@ -143,6 +145,10 @@ impl Story {
                 self.watch.able_at[node] = now;
             }
 
+            if self.nodes().any(|other| self.fails_more_checks(node, other)) {
+                self.watch.worse_at[node] = now;
+            }
+
             // In this world, checks with `restart-proxy` cannot tell a hang from any other failure.
             let process = self.world.service().machines[node].process;
             let is_unseen_hang = process == Process::Hung && self.file.contains("restart-proxy");
@@ -174,7 +180,19 @@ impl Story {
         let had_hope = others.any(|node| {
             is_recent(self.watch.able_at[node]) || (was_down && is_recent(self.watch.ran_at[node]))
         });
+        let had_hope = had_hope || is_recent(self.watch.worse_at[old]);
         self.demand(Rule::NoBetterHost, had_hope, || format!("host {old} gave the address up"))
+    }
+
+    /// Whether `other` could serve but for some failing checks, and `node` fails those and a further one.
+    fn fails_more_checks(&self, node: usize, other: usize) -> bool {
+        let machines = &self.world.service().machines;
+        let only_on = |one: usize, not: usize| {
+            let mut names = machines[one].broken.difference(&machines[not].broken);
+            names.any(|name| name.starts_with("disqualify"))
+        };
+        let runs = self.may_serve(other) && machines[other].process == Process::Running;
+        runs && only_on(node, other) && !only_on(other, node)
     }
 
     pub(super) fn runs(&self, host: usize) -> bool {

@@ -5,7 +5,6 @@ use std::time::Duration;
 use vipd_core::monitoring::status::Severity;
 use vipd_formats::config::Run;
 use vipd_formats::types::Instant;
-use vipd_sim::service::Overload;
 use vipd_sim::world::{Clock, Fault};
 
 use super::events::Happening;
@@ -192,7 +191,7 @@ impl Story {
             });
         }
 
-        self.demand_pauses(overload, &moves)?;
+        self.demand_pauses(&moves)?;
         let needs_words = overload.serves_some
             && !self.preempts()
             && self.proxy().run == Run::Always
@@ -202,14 +201,14 @@ impl Story {
         })
     }
 
-    fn demand_pauses(&self, overload: Overload, moves: &[Instant]) -> Outcome {
+    fn demand_pauses(&self, moves: &[Instant]) -> Outcome {
         // The pauses begin with the move that gives the last host its turn.
         let later = moves.get(self.nodes().end - 2..).unwrap_or_default();
-        let mut least = if overload.serves_some { 600 * S } else { 10 * S };
+        let mut least = 10 * S;
         for pair in later.windows(2) {
             let pause = pair[1].since(pair[0]);
             self.demand(Rule::Brake, pause + S >= least, || format!("moves at {moves:?}"))?;
-            least = least.max((2 * least).min(60 * S));
+            least = (2 * least).min(60 * S);
         }
         Ok(())
     }

@@ -1,0 +1,141 @@
+//! The facts that hosts tell each other about themselves, besides the results of their checks.
+//!
+//! A fact travels under the hash of its name, and a host ignores those that it does not know. So a
+//! release can add a fact, but must never change a name. No name is that of a check, because those have
+//! no spaces.
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::types::Family;
+
+use super::decisions::Text;
+use super::health::CheckHealth;
+use super::{Payload, name_hash};
+
+/// What an entry says about its sender. Each field is a name from the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the names of the fields say all")]
+pub enum Fact<'a> {
+    // These are sent as a `CheckHealth`: see `Fact::entry`.
+    /// Whether it can serve the group. If not, the text says why.
+    CanServe { group: &'a str },
+    /// The text is the name of its standing. Since 0.5.0.
+    Standing { group: &'a str },
+    /// Whether the cloud sends the group to it.
+    Attached { group: &'a str },
+    /// Another machine answers for an address that it holds. It is sent, as failing, only while that lasts.
+    Conflict { group: &'a str },
+    /// The check finds its proxy full. It is sent in the same way.
+    Full { check: &'a str },
+    /// Whether the check finds a server of HAProxy up.
+    Servers { check: &'a str },
+    /// The text has the backends without a server, separated by spaces. Since 0.6.0.
+    LostBackends { check: &'a str },
+
+    // This one takes the place of the group in a `NoticeEntry::Ports`.
+    /// The ports of its own proxy. Since 0.5.0.
+    OwnPorts { group: &'a str },
+
+    // These are the subjects of a `NoticeEntry::Fact`.
+    /// It has the condition with this name, which all hosts show.
+    Fault { condition: &'a str },
+    /// The holder advertises other addresses than it has in its file.
+    OtherAddresses { group: &'a str },
+    /// It has a default route.
+    DefaultRoute(Family),
+    /// It could not fence that node.
+    CannotFence { node: &'a str },
+    /// It will send the all-clear for the group.
+    Incident { group: &'a str },
+    /// It has alerts sent to the hook, since that time.
+    Sends { hook: &'a str },
+    /// It is calling the hook, since that time.
+    Tries { hook: &'a str },
+    /// The hook has worked for it at that time.
+    Works { hook: &'a str },
+    /// It has delivered an alert of this kind, which was raised at that time.
+    Sent { hook: &'a str, group: &'a str, kind: &'a str },
+    /// The last alert that any host has delivered is an alarm. Since 0.5.0.
+    LastAlarm { hook: &'a str, group: &'a str },
+    /// It is an all-clear. Since 0.5.0.
+    LastAllClear { hook: &'a str, group: &'a str },
+}
+
+impl Fact<'_> {
+    /// The number under which it travels.
+    pub fn id(self) -> u64 {
+        name_hash(&self.to_string())
+    }
+
+    /// The entry for a fact that has the form of a check's result.
+    pub fn entry(self, verdict: Option<bool>, since: Duration, text: &str) -> Payload {
+        Payload::CheckHealth(CheckHealth {
+            check: self.id(),
+            verdict,
+            since,
+            words: Text::new(text),
+        })
+    }
+}
+
+/// Its name.
+impl fmt::Display for Fact<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::CanServe { group } => write!(f, "group {group}"),
+            Self::Standing { group } => write!(f, "standing {group}"),
+            Self::Attached { group } => write!(f, "attached {group}"),
+            Self::Conflict { group } => write!(f, "conflict {group}"),
+            Self::Full { check } => write!(f, "full {check}"),
+            Self::Servers { check } => write!(f, "servers {check}"),
+            Self::LostBackends { check } => write!(f, "backends {check}"),
+            Self::OwnPorts { group } => write!(f, "ports {group}"),
+            Self::Fault { condition } => f.write_str(condition),
+            Self::OtherAddresses { group } => write!(f, "address-list-differs {group}"),
+            Self::DefaultRoute(Family::V4) => f.write_str("default route 4"),
+            Self::DefaultRoute(Family::V6) => f.write_str("default route 6"),
+            Self::CannotFence { node } => write!(f, "cannot-fence {node}"),
+            Self::Incident { group } => write!(f, "incident {group}"),
+            Self::Sends { hook } => write!(f, "sends {hook}"),
+            Self::Tries { hook } => write!(f, "tries {hook}"),
+            Self::Works { hook } => write!(f, "works {hook}"),
+            Self::Sent { hook, group, kind } => write!(f, "sent {hook} {group} {kind}"),
+            Self::LastAlarm { hook, group } => write!(f, "last alarm {hook} {group}"),
+            Self::LastAllClear { hook, group } => write!(f, "last all-clear {hook} {group}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_facts_of_earlier_releases_keep_their_numbers() {
+        let [group, check, hook] = ["g", "c", "h"];
+        for (fact, name) in [
+            (Fact::CanServe { group }, "group g"),
+            (Fact::Standing { group }, "standing g"),
+            (Fact::Attached { group }, "attached g"),
+            (Fact::Conflict { group }, "conflict g"),
+            (Fact::Full { check }, "full c"),
+            (Fact::Servers { check }, "servers c"),
+            (Fact::OwnPorts { group }, "ports g"),
+            (Fact::Fault { condition: "disk-failing" }, "disk-failing"),
+            (Fact::OtherAddresses { group }, "address-list-differs g"),
+            (Fact::DefaultRoute(Family::V4), "default route 4"),
+            (Fact::DefaultRoute(Family::V6), "default route 6"),
+            (Fact::CannotFence { node: "n" }, "cannot-fence n"),
+            (Fact::Incident { group }, "incident g"),
+            (Fact::Sends { hook }, "sends h"),
+            (Fact::Tries { hook }, "tries h"),
+            (Fact::Works { hook }, "works h"),
+            (Fact::Sent { hook, group, kind: "down" }, "sent h g down"),
+            (Fact::LastAlarm { hook, group }, "last alarm h g"),
+            (Fact::LastAllClear { hook, group }, "last all-clear h g"),
+        ] {
+            assert_eq!(fact.id(), name_hash(name), "{fact:?}");
+        }
+    }
+}

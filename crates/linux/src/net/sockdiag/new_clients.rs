@@ -1,0 +1,104 @@
+//! Finds out whether other machines open connections to an address of this host.
+//!
+//! Most connections are too short to be in any list, so the kernel also reports each one that ends.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use netlink_sys::protocols::NETLINK_SOCK_DIAG;
+use vipd_formats::config::Net;
+use vipd_formats::types::Instant;
+
+use crate::net::netlink::attributes::{attribute, u32_value};
+use crate::net::netlink::socket::NetlinkSocket;
+use crate::net::{local, published};
+use crate::system::clock;
+
+use super::{ATTRIBUTES_AT, CLIENT_MAY_WAIT, INFO, LAST_RECEIVED_AT, STATES, SockDiag, SocketId};
+
+/// The bits of `SKNLGRP_INET_TCP_DESTROY` and `SKNLGRP_INET6_TCP_DESTROY`.
+const ENDED_CONNECTIONS: u32 = 0b101;
+/// Reports that do not fit are lost, which is harmless: one is enough.
+const RECEIVE_BUFFER: usize = 256 << 10;
+/// How long the kernel may take to list the connections.
+const LIMIT: Duration = Duration::from_secs(1);
+
+/// A watch over one address and port.
+#[derive(Debug)]
+pub struct NewClients {
+    address: SocketAddr,
+    since: Instant,
+    /// The clients that were connected then.
+    old: BTreeSet<SocketAddr>,
+    own_addresses: Vec<IpAddr>,
+    containers: Vec<Net>,
+    ended: NetlinkSocket,
+}
+
+impl NewClients {
+    /// Begins to watch.
+    ///
+    /// # Errors
+    /// The kernel refuses, or cannot list the connections in time.
+    pub fn watch(address: SocketAddr) -> io::Result<Self> {
+        let since = clock::now();
+        let old = clients(address, STATES)?.into_iter().collect();
+        if clock::now() >= since + LIMIT {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+
+        Ok(Self {
+            address,
+            since,
+            old,
+            own_addresses: local::addresses(),
+            containers: published::container_networks()?,
+            ended: NetlinkSocket::subscribe_to(
+                NETLINK_SOCK_DIAG,
+                ENDED_CONNECTIONS,
+                RECEIVE_BUFFER,
+            )?,
+        })
+    }
+
+    /// Whether another machine has completed a handshake since the watch began.
+    ///
+    /// # Errors
+    /// The kernel refuses.
+    pub fn has_any(&mut self) -> io::Result<bool> {
+        let mut found = clients(self.address, CLIENT_MAY_WAIT)?;
+
+        // A program may close a socket long after its connection was reset, so that no list had it.
+        let watched_for = clock::now().since(self.since);
+        self.ended.drain(|message| {
+            if let Some((socket, silent_for)) = read_ended(message)
+                && socket.local() == self.address
+                && silent_for < watched_for
+            {
+                found.push(socket.remote());
+            }
+        });
+
+        Ok(found.iter().any(|client| !self.old.contains(client) && self.is_remote(client.ip())))
+    }
+
+    /// A listener has no remote address.
+    fn is_remote(&self, ip: IpAddr) -> bool {
+        let is_container = self.containers.iter().any(|network| network.contains(ip));
+        !ip.is_unspecified() && !self.own_addresses.contains(&ip) && !is_container
+    }
+}
+
+fn clients(address: SocketAddr, states: u32) -> io::Result<Vec<SocketAddr>> {
+    let client = |socket: SocketId| (socket.local() == address).then(|| socket.remote());
+    SockDiag::open(LIMIT)?.sockets(&[address.ip()], states, clock::now() + LIMIT, client)
+}
+
+/// The socket in the report of an ended connection, and how long ago that began or last received data.
+pub fn read_ended(message: &[u8]) -> Option<(SocketId, Duration)> {
+    let info = attribute(message.get(ATTRIBUTES_AT..)?, INFO)?;
+    let silent_ms = u32_value(info.get(LAST_RECEIVED_AT..)?)?;
+    Some((SocketId::read(message)?, Duration::from_millis(silent_ms.into())))
+}
