@@ -15,6 +15,10 @@ use super::protocols::Protocol;
 /// The time between two new clients of an address, and between two requests on a connection.
 pub(super) const PACE: Duration = Duration::from_millis(500);
 
+/// The pages that never end.
+pub(super) const ENDLESS: &str = "endless";
+pub(super) const IDLE: &str = "idle";
+
 /// What a new client has met.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Attempt {
@@ -34,6 +38,8 @@ pub(super) struct Reset {
 pub(super) struct Experience {
     pub(super) attempts: Vec<Attempt>,
     pub(super) resets: Vec<Reset>,
+    /// How many kept connections have been served.
+    pub(super) sessions: usize,
 }
 
 /// Clients that leave together.
@@ -74,7 +80,7 @@ impl Crowd {
         });
     }
 
-    /// Adds clients that ask for a page again and again, and connect anew only when they have to.
+    /// Adds clients that ask for a page again and again, or follow a stream, and connect anew only when they have to.
     pub(super) fn keep_connections(
         &mut self,
         count: usize,
@@ -90,10 +96,17 @@ impl Crowd {
                 let opened = Stamp::now();
                 let mut is_served = false;
                 let ended = protocol.open(address).and_then(|mut session| {
+                    session.ask(page)?;
+                    is_served = true;
+                    experience.lock().expect("no client panics").sessions += 1;
+
                     while !has_left.load(Ordering::Relaxed) {
-                        session.ask(page)?;
-                        is_served = true;
-                        session.idle(gap)?;
+                        if [ENDLESS, IDLE].contains(&page) {
+                            session.listen(gap)?;
+                        } else {
+                            session.idle(gap)?;
+                            session.ask(page)?;
+                        }
                     }
                     Ok(())
                 });

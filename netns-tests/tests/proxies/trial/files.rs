@@ -7,6 +7,13 @@ use netns_tests::three_nodes::VIP;
 use super::story::{Feature, Proxy, Story};
 
 pub(super) const APPLICATION: &str = "192.168.34.20";
+pub(super) const APPLICATION_PORT: u16 = 8000;
+/// Those of the second backend or the replicas, of what the side check tests, and of the staging server.
+pub(super) const SECOND_PORT: u16 = 8001;
+pub(super) const SIDE_PORT: u16 = 8002;
+pub(super) const STAGING_PORT: u16 = 8003;
+const READERS_PORT: u16 = 5001;
+pub(super) const ADMIN_SOCKET: &str = "/run/haproxy/admin.sock";
 pub(super) const TLS_PORT: u16 = 443;
 /// The proxies write their access log to this pipe.
 pub(super) const LOG: &str = "/var/log/access.pipe";
@@ -47,16 +54,17 @@ impl Proxy {
     }
 }
 
-/// The ports with which a story begins.
+/// The ports with which a story begins. `vipctl init` watches the first.
 pub(super) fn first_ports(story: &Story) -> Vec<u16> {
     match story.proxy {
+        Proxy::Pool if story.has(Feature::TwoPorts) => vec![5000, READERS_PORT],
         Proxy::Pool => vec![5000],
         Proxy::PgBouncer => vec![6432],
         Proxy::Dnsmasq => vec![53],
         Proxy::Postfix => vec![25],
         Proxy::Nginx | Proxy::Haproxy | Proxy::Apache => {
             if story.has(Feature::TwoPorts) {
-                vec![80, TLS_PORT]
+                vec![TLS_PORT, 80]
             } else if story.has(Feature::TlsOnly) {
                 vec![TLS_PORT]
             } else {
@@ -64,6 +72,11 @@ pub(super) fn first_ports(story: &Story) -> Vec<u16> {
             }
         }
     }
+}
+
+fn application(story: &Story) -> String {
+    let host = if story.has(Feature::LocalApplication) { "127.0.0.1" } else { APPLICATION };
+    format!("{host}:{APPLICATION_PORT}")
 }
 
 impl ProxyFile {
@@ -122,14 +135,16 @@ impl ProxyFile {
              events {{ worker_connections {limit}; }}
              http {{
                access_log {LOG}; keepalive_requests 100000; proxy_connect_timeout 2s;
+               proxy_read_timeout 10m; proxy_http_version 1.1;
                {cache}
                {extra}
                server {{
                  {listen}
                  ssl_certificate {PEM}; ssl_certificate_key {PEM};
-                 location / {{ proxy_pass http://{APPLICATION}:8000; }}
+                 location / {{ proxy_pass http://{application}; }}
                }}
              }}",
+            application = application(story),
             extra = self.extra
         )
     }
@@ -141,7 +156,10 @@ impl ProxyFile {
         let mut text = "global\n user haproxy\n group haproxy\n".to_owned();
         let _ = writeln!(text, " maxconn {}", if is_limited && !is_pool { 40 } else { 2000 });
         if story.has(Feature::AdminSocket) {
-            text += " stats socket /run/haproxy/admin.sock mode 660 group haproxy level admin\n";
+            let _ = writeln!(
+                text,
+                " stats socket {ADMIN_SOCKET} mode 660 group haproxy level admin\n stats timeout 5m"
+            );
         }
         let _ = writeln!(text, "defaults\n mode {}", if is_pool { "tcp" } else { "http" });
         text += " timeout connect 2s\n timeout client 5m\n timeout server 5m\n timeout queue 10s\n";
@@ -150,6 +168,10 @@ impl ProxyFile {
         }
 
         text += "frontend site\n default_backend application\n";
+        let has_readers = is_pool && story.has(Feature::TwoPorts);
+        if has_readers {
+            let _ = writeln!(text, " use_backend second if {{ dst_port {READERS_PORT} }}");
+        }
         for (ip, port) in self.binds(story) {
             let family = if ip == "[::]" { " v6only" } else { "" };
             let tls = if port == TLS_PORT { format!(" ssl crt {PEM}") } else { String::new() };
@@ -157,10 +179,18 @@ impl ProxyFile {
         }
 
         let limit = if is_limited && is_pool { " maxconn 30" } else { "" };
-        let _ = writeln!(
-            text,
-            "backend application\n server a {APPLICATION}:8000 check inter 1s{limit}"
-        );
+        let check = if story.has(Feature::StagingServer) { "" } else { " check inter 1s" };
+        let _ =
+            writeln!(text, "backend application\n server a {}{check}{limit}", application(story));
+        if has_readers || story.has(Feature::SecondBackend) {
+            let _ = writeln!(text, "backend second\n server b {APPLICATION}:{SECOND_PORT} check");
+        }
+        if story.has(Feature::StagingServer) {
+            let _ = writeln!(
+                text,
+                "backend staging\n server c {APPLICATION}:{STAGING_PORT} check inter 1s"
+            );
+        }
         if story.has(Feature::UncheckedServer) {
             text += "backend certificates\n server renewal 127.0.0.1:8402\n";
         }
@@ -185,11 +215,12 @@ impl ProxyFile {
         format!(
             "{text}ServerName site.test\nUser www-data\nGroup www-data\nPidFile ${{APACHE_PID_FILE}}
              ErrorLog /var/log/apache2/error.log\nCustomLog {LOG} \"%h %r\"
-             MaxRequestWorkers {limit}\nMaxKeepAliveRequests 0
-             ProxyPass / http://{APPLICATION}:8000/ connectiontimeout=2 retry=1
+             MaxRequestWorkers {limit}\nMaxKeepAliveRequests 0\nProxyTimeout 600
+             ProxyPass / http://{application}/ connectiontimeout=2 retry=1
              <VirtualHost *:80>\nSSLEngine off\n</VirtualHost>
              <VirtualHost *:{TLS_PORT}>\nSSLEngine on\nSSLCertificateFile {PEM}\n</VirtualHost>
              {extra}",
+            application = application(story),
             extra = self.extra
         )
     }

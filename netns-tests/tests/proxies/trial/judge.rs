@@ -10,16 +10,16 @@ use netns_tests::Stamp;
 use netns_tests::three_nodes::VIP;
 
 use super::clients::{Attempt, Reset};
-use super::files::first_ports;
+use super::excuses::{Excuse, excuse};
 use super::stage::{VIP6, own_address};
-use super::story::{Disturbance, Feature, Proxy, Story};
+use super::story::{Disturbance, Story};
 
 /// For how long clients may fail, or the status may be wrong.
 const LIMIT: Duration = Duration::from_secs(15);
 /// HAProxy takes a server out after three checks, each of which waits a second for its answer.
 const PROXY_CHECK_TIME: Duration = Duration::from_secs(6);
 /// What happens this close to a move belongs to it.
-const NEAR: Duration = Duration::from_secs(5);
+pub(super) const NEAR: Duration = Duration::from_secs(5);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A disturbance of some hosts, until its repair.
@@ -41,6 +41,8 @@ pub(super) struct Record {
     pub(super) hosts: usize,
     pub(super) attempts: Vec<Attempt>,
     pub(super) resets: Vec<Reset>,
+    /// How many kept connections have been served.
+    pub(super) sessions: usize,
     pub(super) readings: Vec<Reading>,
     /// When a host took the address.
     pub(super) holders: Vec<(Stamp, usize)>,
@@ -53,24 +55,10 @@ pub(super) struct Record {
 pub(super) enum Kind {
     Harm,
     Miss,
-    Lie,
-}
-
-/// A limit that the manual states.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Excuse {
-    /// checks.md: an `http` check fails in an overload, and each host is tried once.
-    HttpCheckInOverload,
-    /// limits.md: a full nginx is noticed up to a minute late.
-    FullNginx,
-    /// checks.md: only a check through HAProxy sees clients in the queue of a server.
-    ServerQueue,
-    /// checks.md: the kernel cannot tell this hang from a full proxy, and the status says DOWN.
-    HangInDoubt,
-    /// checks.md: after a failure on each host, moves are paused.
-    MovesPaused,
-    /// limits.md: the probe cannot judge a port behind a rate limit.
-    ProbeRateLimited,
+    /// The status hides that clients fail.
+    TooGood,
+    /// It says DOWN while they are served.
+    TooBad,
 }
 
 pub(super) struct Breach {
@@ -88,7 +76,7 @@ impl Record {
         all.extend(self.lies());
 
         for breach in &mut all {
-            breach.excuse = self.excuse(story, breach);
+            breach.excuse = excuse(self, story, breach);
         }
         all
     }
@@ -109,7 +97,11 @@ impl Record {
                     || self.fails(on_host(old, floating), &(before.start..at + SECOND));
                 was_failing && self.serves(on_host(new, floating), &(at..at + NEAR))
             };
-            let is_help = self.endpoints().into_iter().any(is_helped) && !self.is_under_load(at);
+            // The old holder would have served again in a moment.
+            let is_brief =
+                self.suffers_only(at, old, &[Disturbance::FailedReload, Disturbance::HastyReload]);
+            let is_help =
+                self.endpoints().into_iter().any(is_helped) && !self.is_under_load(at) && !is_brief;
             if is_help || self.is_hung(at, old) {
                 continue;
             }
@@ -175,65 +167,50 @@ impl Record {
     fn lies(&self) -> Vec<Breach> {
         let endpoints = self.endpoints();
         let some_fail = |time: &Range<Stamp>| endpoints.iter().any(|one| self.fails(*one, time));
+        let some_served = |time: &Range<Stamp>| endpoints.iter().any(|one| self.serves(*one, time));
 
         let mut found = Vec::new();
         for host in 0..self.hosts {
             // Between two readings that differ, the status is not known.
-            let says = |word, at| {
+            let says = |is_said: fn(&str) -> bool, at| {
                 let next = self.readings.iter().find(|one| one.host == host && one.at > at);
-                self.status(host, at).starts_with(word)
-                    && next.is_none_or(|next| next.text.starts_with(word))
+                is_said(self.status(host, at)) && next.is_none_or(|next| is_said(&next.text))
             };
-            let is_too_good = |second: &Range<Stamp>| says("OK", second.start) && some_fail(second);
-            let is_too_bad =
-                |second: &Range<Stamp>| says("DOWN", second.start) && !some_fail(second);
+            let is_too_good = |second: &Range<Stamp>| {
+                says(|status| status.starts_with("OK"), second.start) && some_fail(second)
+            };
+            let is_too_calm = |second: &Range<Stamp>| {
+                says(says_only_served, second.start) && some_fail(second) && !some_served(second)
+            };
+            let is_too_bad = |second: &Range<Stamp>| {
+                let is_well =
+                    !some_fail(second) && (some_served(second) || !self.has_trouble(second.start));
+                says(|status| status.starts_with("DOWN"), second.start) && is_well
+            };
 
             let lies = [
-                (self.lasts_longer_than(LIMIT, is_too_good), "OK while clients failed"),
-                (self.lasts_longer_than(LIMIT, is_too_bad), "DOWN while all clients were served"),
+                (
+                    self.lasts_longer_than(LIMIT, is_too_good),
+                    Kind::TooGood,
+                    "OK while clients failed",
+                ),
+                (
+                    self.lasts_longer_than(LIMIT, is_too_calm),
+                    Kind::TooGood,
+                    "\"is served\" while every new client failed",
+                ),
+                (
+                    self.lasts_longer_than(LIMIT, is_too_bad),
+                    Kind::TooBad,
+                    "DOWN while all clients were served",
+                ),
             ];
-            for (at, lie) in lies {
+            for (at, kind, lie) in lies {
                 let what = format!("hap{} said {lie}", host + 1);
-                found.extend(at.map(|at| Breach { kind: Kind::Lie, at, what, excuse: None }));
+                found.extend(at.map(|at| Breach { kind, at, what, excuse: None }));
             }
         }
         found
-    }
-
-    fn excuse(&self, story: &Story, breach: &Breach) -> Option<Excuse> {
-        let (at, holder) = (breach.at, self.holder_at(breach.at));
-        let status = self.status(holder, at);
-        let has_http_check = story.is_web() && story.has(Feature::ApplicationCheck);
-        // The check needs some seconds to pass again.
-        let was_under_load = self.is_under_load(at) || self.is_under_load(at.before(NEAR));
-        let is_queue_unseen = story.proxy == Proxy::Pool
-            && !story.has(Feature::ApplicationCheck)
-            && self.suffers(at, holder, &[Disturbance::Fill]);
-        let is_port_unseen = story.has(Feature::RateLimit)
-            && self.suffers(at, holder, &[Disturbance::ClosePort])
-            && self.fails((VIP, first_ports(story)[0]).into(), &(at.before(NEAR)..at));
-
-        match breach.kind {
-            Kind::Harm | Kind::Lie if has_http_check && was_under_load => {
-                Some(Excuse::HttpCheckInOverload)
-            }
-            Kind::Lie
-                if story.proxy == Proxy::Nginx
-                    && self.suffers(at, holder, &[Disturbance::Fill]) =>
-            {
-                Some(Excuse::FullNginx)
-            }
-            Kind::Miss
-                if story.proxy == Proxy::Apache
-                    && status.contains("NEW CLIENTS ARE NOT SERVED") =>
-            {
-                Some(Excuse::HangInDoubt)
-            }
-            Kind::Lie if is_queue_unseen => Some(Excuse::ServerQueue),
-            Kind::Miss if status.contains("moves-paused") => Some(Excuse::MovesPaused),
-            Kind::Miss | Kind::Lie if is_port_unseen => Some(Excuse::ProbeRateLimited),
-            Kind::Harm | Kind::Miss | Kind::Lie => None,
-        }
     }
 
     /// The moment at which something has been true of every second for longer than `limit`.
@@ -268,7 +245,7 @@ impl Record {
         during.iter().filter(move |attempt| attempt.address == address)
     }
 
-    fn fails(&self, address: SocketAddr, time: &Range<Stamp>) -> bool {
+    pub(super) fn fails(&self, address: SocketAddr, time: &Range<Stamp>) -> bool {
         self.attempts(address, time).any(|attempt| !attempt.is_served)
     }
 
@@ -276,7 +253,7 @@ impl Record {
         self.attempts(address, time).any(|attempt| attempt.is_served)
     }
 
-    fn holder_at(&self, at: Stamp) -> usize {
+    pub(super) fn holder_at(&self, at: Stamp) -> usize {
         self.holders.iter().rfind(|(since, _)| *since <= at).map_or(0, |(_, host)| *host)
     }
 
@@ -285,13 +262,24 @@ impl Record {
         last.map_or("", |reading| &reading.text)
     }
 
-    fn suffers(&self, at: Stamp, host: usize, any_of: &[Disturbance]) -> bool {
+    pub(super) fn suffers(&self, at: Stamp, host: usize, any_of: &[Disturbance]) -> bool {
         self.episodes.iter().any(|episode| {
             let time = episode.time.start..episode.time.end + NEAR;
             time.contains(&at)
                 && episode.hosts.contains(&host)
                 && any_of.contains(&episode.disturbance)
         })
+    }
+
+    fn suffers_only(&self, at: Stamp, host: usize, any_of: &[Disturbance]) -> bool {
+        let all = self.episodes.iter().map(|episode| episode.disturbance);
+        let others: Vec<_> = all.filter(|disturbance| !any_of.contains(disturbance)).collect();
+        self.suffers(at, host, any_of) && !self.suffers(at, host, &others)
+    }
+
+    /// Whether a new client of a quiet site would fail.
+    fn has_trouble(&self, at: Stamp) -> bool {
+        self.is_hung(at, self.holder_at(at)) || self.is_under_load(at)
     }
 
     fn is_hung(&self, at: Stamp, host: usize) -> bool {
@@ -303,9 +291,18 @@ impl Record {
     }
 
     /// The load follows the address, so another host would serve no better.
-    fn is_under_load(&self, at: Stamp) -> bool {
+    pub(super) fn is_under_load(&self, at: Stamp) -> bool {
         self.suffers(at, 0, &[Disturbance::Load, Disturbance::Fill])
     }
+}
+
+/// Whether a warning has a headline without any word of trouble for clients.
+fn says_only_served(status: &str) -> bool {
+    let headline = status.split("\n\n").next().unwrap_or_default();
+    let headline = headline.split_whitespace().collect::<Vec<_>>().join(" ");
+    headline.starts_with("WARNING")
+        && headline.contains("is served by")
+        && !headline.contains(", but")
 }
 
 fn on_host(host: usize, floating: SocketAddr) -> SocketAddr {

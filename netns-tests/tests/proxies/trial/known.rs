@@ -5,12 +5,14 @@ use std::path::PathBuf;
 use netns_tests::Result;
 
 use super::story::Disturbance::{
-    AddPort, ClosePort, Crash, CrashWithBrokenFile, Fill, GiveUpFamily, GiveUpPort, Hang,
-    HangWorkers, Load, LoseApplication, Move, Prefer, Reload, SlowReload, StallLog,
+    AddPort, BanHosts, ClosePort, Crash, CrashWithBrokenFile, Deploy, FailCheck, FailedReload,
+    Fill, FillAdminSocket, GiveUpFamily, GiveUpPort, Hang, HangWorkers, Load, LoseApplication,
+    LoseStaging, Move, Prefer, Reload, RestorePort, SlowReload, StallLog,
 };
 use super::story::Feature::{
-    AdminSocket, ApplicationCheck, Cache, LowLimit, RateLimit, StatisticsPort, TwoFamilies,
-    TwoPorts, UncheckedServer,
+    AdminSocket, ApplicationCheck, Cache, IdleStreams, LocalApplication, LowLimit, Quiet,
+    RateLimit, SideCheck, StagingServer, StatisticsPort, Streams, TwoFamilies, TwoPorts,
+    UncheckedServer,
 };
 use super::story::Proxy::{Apache, Haproxy, Nginx, Pool, Postfix};
 use super::story::Target::{All, Backup, Holder};
@@ -32,7 +34,7 @@ pub(super) fn passes_with(story: &Story, packages: &[PathBuf]) -> Result {
 }
 
 #[test]
-fn a_site_gives_up_port_80_and_later_its_proxy_hangs() -> Result {
+fn a_site_gives_up_a_port_and_later_its_proxy_hangs() -> Result {
     passes(&story(Nginx, &[TwoPorts], &[(GiveUpPort, All), (Hang, Holder)]))
 }
 
@@ -64,7 +66,7 @@ fn the_log_of_apache_stalls() -> Result {
 
 #[test]
 fn apache_reloads_slowly() -> Result {
-    passes(&story(Apache, &[], &[(SlowReload, Holder)]))
+    passes(&story(Apache, &[IdleStreams], &[(SlowReload, Holder)]))
 }
 
 #[test]
@@ -93,7 +95,7 @@ fn the_proxies_stop_listening_on_ipv6() -> Result {
 }
 
 #[test]
-fn the_firewalls_of_all_hosts_close_port_80() -> Result {
+fn the_firewalls_of_all_hosts_close_a_port() -> Result {
     passes(&story(Nginx, &[TwoPorts], &[(ClosePort, All), (CrashWithBrokenFile, Holder)]))
 }
 
@@ -103,7 +105,7 @@ fn the_logs_of_all_hosts_stall() -> Result {
 }
 
 #[test]
-fn apache_gives_up_port_80_and_later_its_workers_hang() -> Result {
+fn apache_gives_up_a_port_and_later_its_workers_hang() -> Result {
     passes(&story(Apache, &[TwoPorts], &[(GiveUpPort, All), (HangWorkers, Holder)]))
 }
 
@@ -116,4 +118,51 @@ fn postfix_crashes_and_hangs() -> Result {
 fn a_firewall_closes_the_port_of_an_nginx_that_has_just_been_full() -> Result {
     let steps = [(ClosePort, Holder), (Fill, Backup), (ClosePort, Holder)];
     passes(&Story { hosts: 3, ..story(Nginx, &[TwoPorts, LowLimit], &steps) })
+}
+
+#[test]
+fn the_application_is_restarted_on_the_holder_and_then_fails_on_the_next() -> Result {
+    let steps = [(Deploy, Holder), (LoseApplication, Holder)];
+    passes(&story(Nginx, &[ApplicationCheck, LocalApplication, IdleStreams], &steps))
+}
+
+#[test]
+fn all_hosts_lose_the_site_and_the_backup_is_repaired_first() -> Result {
+    passes(&story(Haproxy, &[StatisticsPort], &[(GiveUpPort, All), (RestorePort, Backup)]))
+}
+
+#[test]
+fn only_a_staging_server_is_checked() -> Result {
+    passes(&story(Haproxy, &[AdminSocket, StagingServer], &[(LoseStaging, All)]))
+}
+
+#[test]
+fn a_failed_reload_closes_the_ports_of_haproxy() -> Result {
+    passes(&story(Haproxy, &[AdminSocket, ApplicationCheck, Streams], &[(FailedReload, Holder)]))
+}
+
+#[test]
+fn an_idle_pool_is_full_beside_a_reader() -> Result {
+    passes(&story(Pool, &[TwoPorts, LowLimit, ApplicationCheck, Quiet], &[(Fill, All)]))
+}
+
+#[test]
+fn the_holder_bans_the_backup() -> Result {
+    passes(&story(Nginx, &[], &[(BanHosts, Holder)]))
+}
+
+#[test]
+fn a_check_fails_everywhere_and_then_the_holder_loses_its_servers() -> Result {
+    let steps = [(FailCheck, All), (LoseApplication, Holder)];
+    passes(&story(Haproxy, &[AdminSocket, SideCheck], &steps))
+}
+
+#[test]
+fn other_programs_fill_the_admin_socket_of_a_quiet_site() -> Result {
+    passes(&story(Haproxy, &[AdminSocket, Quiet], &[(FillAdminSocket, Holder)]))
+}
+
+#[test]
+fn old_workers_go_on_with_their_streams_while_the_new_one_is_stuck() -> Result {
+    passes(&story(Nginx, &[Streams], &[(Reload, Holder), (StallLog, Holder)]))
 }

@@ -6,14 +6,16 @@
 //!   were failing and another host would have served them.
 //! * **No miss.** New clients do not fail for more than 15 s while another host would serve them.
 //! * **No lie.** The status does not stay OK for more than 15 s while clients fail, nor DOWN while all are
-//!   served.
+//!   served. Nor does its headline say only "is served" while every new client fails.
 //!
 //! `make trial` draws stories from seeds. `VIPD_TRIAL_PACKAGE` names the package of another release to try,
 //! and `VIPD_TRIAL_REPORT=1` also prints what happened in stories that pass.
 
 mod application;
 mod clients;
+mod excuses;
 mod files;
+mod hands;
 mod judge;
 mod known;
 mod mixed;
@@ -31,9 +33,10 @@ use std::time::Duration;
 use netns_tests::three_nodes::VIP;
 use netns_tests::{Result, Stamp, pause, side_by_side};
 
-use judge::{Breach, Excuse, Record};
+use excuses::Excuse;
+use judge::{Breach, Record};
 use stage::Stage;
-use story::Story;
+use story::{Feature, Story};
 
 /// How many stories of a search run at once.
 const AT_ONCE: u32 = 6;
@@ -53,7 +56,9 @@ fn try_story(story: &Story, packages: &[PathBuf]) -> Result<Outcome> {
 
     let start = record.time.start..record.time.start + Duration::from_secs(5);
     let first = (VIP, files::first_ports(story)[0]).into();
-    assert!(record.serves(first, &start), "{story:?}: the proxy never worked");
+    let has_worked =
+        record.serves(first, &start) || (story.has(Feature::Quiet) && record.sessions > 0);
+    assert!(has_worked, "{story:?}: the proxy never worked");
 
     let breaches = record.breaches(story);
     if std::env::var_os("VIPD_TRIAL_REPORT").is_some() {

@@ -118,11 +118,22 @@ impl Session {
         }
     }
 
+    /// Reads the next piece of a stream, if one comes within `time`.
+    pub(super) fn listen(&mut self, time: Duration) -> io::Result<()> {
+        self.socket.set_read_timeout(Some(time))?;
+        match self.stream.read(&mut [0; 1024]) {
+            Ok(0) => Err(ErrorKind::UnexpectedEof.into()),
+            Err(error) if error.kind() != ErrorKind::WouldBlock => Err(error),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Reads until the answer has `end`. The first piece of a stream may follow that at once.
     fn exchange(&mut self, request: &[u8], end: &[u8]) -> io::Result<Vec<u8>> {
         self.stream.write_all(request)?;
 
         let mut answer = Vec::new();
-        while !answer.ends_with(end) {
+        while !answer.windows(end.len()).any(|part| part == end) {
             let mut part = [0; 1024];
             let length = self.stream.read(&mut part)?;
             if length == 0 {

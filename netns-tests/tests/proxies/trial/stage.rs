@@ -9,7 +9,10 @@ use netns_tests::three_nodes::VIP;
 use netns_tests::{Host, Lab, Result, Watch, guide, run};
 
 use super::application::Application;
-use super::files::{APPLICATION, LOG, PEM, ProxyFile, TLS_PORT, first_ports};
+use super::files::{
+    APPLICATION, APPLICATION_PORT, LOG, PEM, ProxyFile, SECOND_PORT, SIDE_PORT, STAGING_PORT,
+    TLS_PORT, first_ports,
+};
 use super::protocols::Protocol;
 use super::story::{Feature, Proxy, Story};
 
@@ -29,7 +32,7 @@ pub(super) struct Stage {
     pub(super) backend: Host,
     pub(super) protocol: Protocol,
     pub(super) watch: Watch,
-    _application: Application,
+    _applications: Vec<Application>,
     pub(super) lab: Lab,
 }
 
@@ -60,7 +63,11 @@ impl Stage {
         let lab = Lab::new("trial")?;
         let backend = lab.host("backend", &[&format!("{APPLICATION}/24"), "fd00:34::20/64"])?;
         let client = lab.host("client", &[&format!("{CLIENT}/24"), "fd00:34::10/64"])?;
-        let application = Application::start(&backend)?;
+        let ports = [APPLICATION_PORT, SECOND_PORT, SIDE_PORT, STAGING_PORT];
+        let mut applications = ports
+            .into_iter()
+            .map(|port| Application::start(&backend, port))
+            .collect::<Result<Vec<_>>>()?;
         let pem = make_certificate(lab.dir())?;
 
         let mut packages = packages.to_vec();
@@ -77,6 +84,7 @@ impl Stage {
             host.ip(&format!("route add default via {APPLICATION}"))?;
             watch.follow(&host)?;
             prepare_network(story, &host)?;
+            applications.push(Application::start(&host, APPLICATION_PORT)?);
 
             let netns = format!("/run/netns/{}", host.namespace());
             let machine = Machine::boot_from(&root, host.name(), Some(&netns)).expect("a host");
@@ -96,7 +104,7 @@ impl Stage {
             backend,
             protocol: Protocol::new(story.proxy, &pem),
             watch,
-            _application: application,
+            _applications: applications,
             lab,
         };
         stage.start_vipd();
@@ -117,6 +125,10 @@ impl Stage {
         }
         if self.story.has(Feature::ApplicationCheck) {
             first.sh(&format!("cat >>{FILE} <<END\n[[check]]\n{}\nEND", self.application_check()));
+        }
+        if self.story.has(Feature::SideCheck) {
+            let check = format!("name = \"side\"\ntcp = \"{APPLICATION}:{SIDE_PORT}\"");
+            first.sh(&format!("cat >>{FILE} <<END\n[[check]]\n{check}\nEND"));
         }
 
         for machine in others {

@@ -19,9 +19,15 @@ pub(super) enum Proxy {
 pub(super) enum Feature {
     Cache,
     TlsOnly,
+    /// Clients use a second port: 80 beside 443, or that of the replicas.
     TwoPorts,
     StatisticsPort,
+    /// A further backend without `check`, as for certbot.
     UncheckedServer,
+    /// A further backend that is checked, and up.
+    SecondBackend,
+    /// The application's server has no `check`. A staging server has one.
+    StagingServer,
     AdminSocket,
     TwoFamilies,
     /// The proxy names its addresses, and has no wildcard.
@@ -32,6 +38,18 @@ pub(super) enum Feature {
     LowLimit,
     /// The manual's `http` check, or for a database its `postgresql` check.
     ApplicationCheck,
+    /// A check of something that clients do not need.
+    SideCheck,
+    /// The application runs on each host.
+    LocalApplication,
+    /// Some clients have idle streams, and no request is slow.
+    IdleStreams,
+    /// The same, and others have endless ones.
+    Streams,
+    /// No new client comes, and the first port has only idle streams.
+    Quiet,
+    /// Each failure is repaired only after the next one.
+    LateRepairs,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +61,10 @@ pub(super) enum Disturbance {
     Reload,
     /// The file names a host, and DNS does not answer.
     SlowReload,
+    /// The file names a port that is in use. HAProxy closes all its ports for 2 s.
+    FailedReload,
+    /// A reload closes the first port, and another one opens it a second later.
+    HastyReload,
     Restart,
     /// A reload with the proxy's own command, of which systemd knows nothing.
     OwnReload,
@@ -53,11 +75,22 @@ pub(super) enum Disturbance {
     Hang,
     HangWorkers,
     LoseApplication,
+    LoseStaging,
+    /// The application is restarted, on one host after the other.
+    Deploy,
+    /// The subject of the side check fails, for good.
+    FailCheck,
+    /// Other programs keep all sessions of HAProxy's admin socket.
+    FillAdminSocket,
     AddPort,
+    /// The firewall drops the first port for the other hosts only.
+    BanHosts,
     /// The firewall drops the first port.
     ClosePort,
     /// The first port leaves the proxy's file.
     GiveUpPort,
+    /// It returns.
+    RestorePort,
     /// The proxy no longer listens on IPv6.
     GiveUpFamily,
     /// `vipctl move` to a backup.
@@ -108,6 +141,14 @@ impl Story {
             (F::RateLimit, 8),
             (F::LowLimit, 2),
             (F::ApplicationCheck, 3),
+            (F::SecondBackend, 4),
+            (F::StagingServer, 5),
+            (F::SideCheck, 4),
+            (F::LocalApplication, 2),
+            (F::Streams, 3),
+            (F::IdleStreams, 3),
+            (F::Quiet, 8),
+            (F::LateRepairs, 3),
         ];
         for (feature, one_in) in features {
             if random.below(one_in) == 0 && story.may_have(feature) {
@@ -134,6 +175,14 @@ impl Story {
             D::GiveUpFamily,
             D::Move,
             D::Prefer,
+            D::FailedReload,
+            D::HastyReload,
+            D::Deploy,
+            D::LoseStaging,
+            D::FailCheck,
+            D::FillAdminSocket,
+            D::BanHosts,
+            D::RestorePort,
         ];
         let targets = [Target::Holder, Target::Holder, Target::Backup, Target::All];
         let length = pick(&mut random, &[2, 3]);
@@ -166,16 +215,44 @@ impl Story {
         match feature {
             Feature::Cache => self.proxy == Proxy::Nginx,
             Feature::TlsOnly => self.is_web() && !self.has(Feature::TwoPorts),
-            Feature::TwoPorts | Feature::TwoFamilies | Feature::RateLimit => self.is_web(),
+            Feature::TwoFamilies | Feature::RateLimit => self.is_web(),
             Feature::NamedAddresses => self.is_web() && !self.has(Feature::TwoFamilies),
             Feature::StatisticsPort | Feature::UncheckedServer | Feature::AdminSocket => {
                 self.is_haproxy()
             }
-            Feature::LowLimit | Feature::ApplicationCheck => self.is_web() || self.is_haproxy(),
+            Feature::SecondBackend | Feature::StagingServer => self.proxy == Proxy::Haproxy,
+            Feature::TwoPorts
+            | Feature::LowLimit
+            | Feature::ApplicationCheck
+            | Feature::IdleStreams
+            | Feature::Streams
+            | Feature::Quiet => self.is_web() || self.is_haproxy(),
+            Feature::LocalApplication => self.is_web() && self.has(Feature::ApplicationCheck),
+            Feature::SideCheck | Feature::LateRepairs => true,
         }
     }
 
+    /// Whether the clients could judge a disturbance, and it could be told from the earlier ones.
     fn may_go_on_with(&self, disturbance: Disturbance) -> bool {
+        use Disturbance as D;
+
+        let needs_no_new_client = matches!(
+            disturbance,
+            D::Reload
+                | D::SlowReload
+                | D::FailedReload
+                | D::HastyReload
+                | D::FillAdminSocket
+                | D::Hang
+        ) || (disturbance == D::Fill && self.proxy == Proxy::Pool);
+        let may_overlap = !self.has_step(disturbance) && !matches!(disturbance, D::Load | D::Fill);
+
+        (needs_no_new_client || !self.has(Feature::Quiet))
+            && (may_overlap || !self.has(Feature::LateRepairs))
+            && self.is_possible(disturbance)
+    }
+
+    fn is_possible(&self, disturbance: Disturbance) -> bool {
         let has_workers = matches!(self.proxy, Proxy::Nginx | Proxy::Apache);
         let changes_ports =
             self.has_step(Disturbance::AddPort) || self.has_step(Disturbance::GiveUpPort);
@@ -197,7 +274,15 @@ impl Story {
                     && !self.has(Feature::ApplicationCheck)
                     && !changes_ports
             }
-            Disturbance::ClosePort => self.proxy != Proxy::Dnsmasq,
+            Disturbance::RestorePort => self.has_step(Disturbance::GiveUpPort),
+            Disturbance::HastyReload => self.has(Feature::TwoPorts) && !changes_ports,
+            // Apache would end.
+            Disturbance::FailedReload => self.proxy == Proxy::Nginx || self.is_haproxy(),
+            Disturbance::LoseStaging => self.has(Feature::StagingServer),
+            Disturbance::Deploy => self.has(Feature::LocalApplication),
+            Disturbance::FailCheck => self.has(Feature::SideCheck) && !self.has_step(disturbance),
+            Disturbance::FillAdminSocket => self.has(Feature::AdminSocket),
+            Disturbance::ClosePort | Disturbance::BanHosts => self.proxy != Proxy::Dnsmasq,
             Disturbance::GiveUpFamily => self.has(Feature::TwoFamilies),
             Disturbance::Prefer | Disturbance::Move => !self.has_step(Disturbance::Prefer),
             Disturbance::Reload | Disturbance::Restart | Disturbance::Crash | Disturbance::Hang => {

@@ -1,0 +1,103 @@
+//! The limits that the manual states. An excuse follows from what was done to the hosts, and never from
+//! what vipd says.
+
+use netns_tests::three_nodes::VIP;
+
+use super::files::first_ports;
+use super::judge::{Breach, Kind, NEAR, Record};
+use super::story::Disturbance::{
+    BanHosts, ClosePort, FailCheck, FailedReload, Fill, HangWorkers, HastyReload, LoseApplication,
+    OwnReload, Reload, SlowReload, StallLog,
+};
+use super::story::{Feature, Proxy, Story};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Excuse {
+    /// checks.md: an `http` check fails in an overload, and the address moves now and then.
+    HttpCheckInOverload,
+    /// checks.md: vipd believes a check of the file, also if clients do not need what it tests.
+    CheckFails,
+    /// limits.md: a full nginx is noticed up to a minute late.
+    FullNginx,
+    /// checks.md: only a check through HAProxy sees clients in the queue of a server.
+    ServerQueue,
+    /// checks.md: the kernel cannot tell this hang from a full proxy, so only the status shows it.
+    HangInDoubt,
+    /// checks.md: without the key `backend`, the address stays while any server counts as up.
+    OtherBackend,
+    /// limits.md: the probe cannot judge a port behind a rate limit, or one that it may not reach.
+    PortUnseen,
+}
+
+pub(super) fn excuse(record: &Record, story: &Story, breach: &Breach) -> Option<Excuse> {
+    let at = breach.at;
+    let holder = record.holder_at(at);
+    let suffers = |any_of: &[_]| record.suffers(at, holder, any_of);
+
+    // The check needs some seconds to pass again.
+    let was_under_load = record.is_under_load(at) || record.is_under_load(at.before(NEAR));
+    if story.is_web() && story.has(Feature::ApplicationCheck) && was_under_load {
+        return Some(Excuse::HttpCheckInOverload).filter(|_| breach.kind != Kind::Miss);
+    }
+
+    let has_failed_check = |host| {
+        let mut episodes = record.episodes.iter().filter(|episode| episode.time.start < at);
+        episodes.any(|episode| episode.disturbance == FailCheck && episode.hosts.contains(&host))
+    };
+    let old_holder = record.holder_at(at.before(NEAR / 100));
+    let is_port_unseen = (story.has(Feature::RateLimit) || suffers(&[BanHosts]))
+        && suffers(&[ClosePort])
+        && record.fails((VIP, first_ports(story)[0]).into(), &(at.before(NEAR)..at));
+    let is_application_unwatched =
+        suffers(&[LoseApplication]) && !story.has(Feature::ApplicationCheck);
+
+    let excuses = match breach.kind {
+        Kind::Harm => {
+            vec![(Excuse::CheckFails, has_failed_check(old_holder) && !has_failed_check(holder))]
+        }
+        Kind::Miss => {
+            let has_old_workers = story.has(Feature::Streams)
+                && [Reload, OwnReload, SlowReload, FailedReload, HastyReload]
+                    .iter()
+                    .any(|d| story.has_step(*d));
+            let may_be_full = story.proxy == Proxy::Apache || has_old_workers;
+            let has_other_server =
+                [Feature::UncheckedServer, Feature::SecondBackend, Feature::StagingServer]
+                    .iter()
+                    .any(|feature| story.has(*feature));
+            let has_readers = story.proxy == Proxy::Pool && story.has(Feature::TwoPorts);
+            vec![
+                (Excuse::HangInDoubt, may_be_full && suffers(&[StallLog, HangWorkers])),
+                (
+                    Excuse::OtherBackend,
+                    is_application_unwatched && (has_other_server || has_readers),
+                ),
+                (Excuse::PortUnseen, is_port_unseen),
+                (
+                    Excuse::CheckFails,
+                    (0..record.hosts).all(|host| host == holder || has_failed_check(host))
+                        && !has_failed_check(holder),
+                ),
+            ]
+        }
+        Kind::TooGood => {
+            // vipd can only compare the hosts, and only by servers that HAProxy checks.
+            let is_shared =
+                (0..record.hosts).all(|host| record.suffers(at, host, &[LoseApplication]));
+            let has_second_backend = story.has(Feature::SecondBackend)
+                || (story.proxy == Proxy::Pool && story.has(Feature::TwoPorts));
+            let is_loss_unseen =
+                (is_shared && has_second_backend) || story.has(Feature::StagingServer);
+            let is_queue_unseen =
+                story.proxy == Proxy::Pool && !story.has(Feature::ApplicationCheck);
+            vec![
+                (Excuse::FullNginx, story.proxy == Proxy::Nginx && suffers(&[Fill])),
+                (Excuse::ServerQueue, is_queue_unseen && suffers(&[Fill])),
+                (Excuse::OtherBackend, is_application_unwatched && is_loss_unseen),
+                (Excuse::PortUnseen, is_port_unseen),
+            ]
+        }
+        Kind::TooBad => vec![(Excuse::CheckFails, has_failed_check(holder))],
+    };
+    excuses.into_iter().find(|(_, applies)| *applies).map(|(excuse, _)| excuse)
+}
