@@ -290,8 +290,10 @@ impl World {
 
     /// Whether something is broken on this host without which it cannot serve.
     pub fn lacks_dependency(&self, host: usize) -> bool {
-        let mut broken = self.service().machines[host].broken.iter();
+        let machine = &self.service().machines[host];
+        let mut broken = machine.broken.iter();
         broken.any(|name| name.starts_with("disqualify") || name.starts_with("require"))
+            || machine.clues.values().any(|(passes, _)| !passes)
     }
 
     /// A new daemon runs all checks anew.

@@ -111,6 +111,28 @@ fn a_port_that_all_hosts_give_up_moves_nothing_until_it_returns_on_a_backup() ->
 }
 
 #[test]
+fn a_proxy_that_was_restarted_gets_no_time_to_open_its_port() -> Result {
+    let setup = format!(
+        "{}; systemctl stop nginx
+         echo 'test ! -e /slow || sleep 600; exec nginx -g \"daemon off;\"' >/root/start
+         printf '[Service]\\nExecStart=sh /root/start\\n' >/etc/systemd/system/envoy.service
+         systemctl start envoy; until ss -ltn | grep -q :80; do sleep 0.1; done",
+        nginx(&["80"])
+    );
+    let site = Site::with("slow-start", 2, &setup, "")?;
+    let _client = site.wait_for_connection()?;
+    let old = site.holder().expect("a holder");
+
+    // With this interval, a reload would get longer than the test waits. The unit is active at once.
+    let holder = &site.machines[old];
+    holder.sh("sed '/^interval/s/=.*/= \"30s\"/' /etc/vipd/vipd.toml >new; vipctl apply --yes new");
+    holder.sh("grep -q 30s /etc/vipd/vipd.toml; touch /slow; systemctl restart envoy");
+    site.wait_for_connection()?;
+    assert_ne!(site.holder(), Some(old));
+    Ok(())
+}
+
+#[test]
 fn init_watches_https_unless_clients_of_the_address_cannot_reach_it() -> Result {
     let site = Site::with("https", 2, &nginx(&["80", "443"]), "")?;
     let machine = &site.machines[0];

@@ -18,7 +18,7 @@ use super::takeover::Takeover;
 const YIELD_PAUSES: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_mins(5));
 
 /// How long a takeover from a live holder may take, besides the checks and the adverts.
-const TAKEOVER_TIME: Duration = Duration::from_secs(1);
+pub(super) const TAKEOVER_TIME: Duration = Duration::from_secs(1);
 
 /// After this time, a healthy host would have replaced an unfit holder.
 pub(crate) fn replacement_time(config: &config::Group, health: &Health) -> Duration {

@@ -82,8 +82,8 @@ impl CheckRuns {
 
         let waited = self.follow_wait(run);
         let time_to_fail = match run.clues.grace {
-            // The kernel has already watched the hang for that long.
-            _ if has_timed_out && run.clues.sign == Some(Sign::Hung) => Some(Duration::ZERO),
+            // The runs that passed while the kernel watched the hang have used up the patience.
+            _ if run.clues.sign == Some(Sign::Hung) && self.wait.is_some() => Some(Duration::ZERO),
             Some(Grace::Servers) => Some(SERVERS_SPREAD.saturating_sub(waited)),
             Some(Grace::Reload) => Some(patience),
             None => has_timed_out.then_some(patience),
@@ -126,7 +126,7 @@ impl CheckRuns {
 
     /// Returns for how long the proxy has left the runs waiting since it last answered one.
     fn follow_wait(&mut self, run: &CheckRun) -> Duration {
-        if run.clues.sign == Some(Sign::Waiting) {
+        if matches!(run.clues.sign, Some(Sign::Waiting | Sign::Slow | Sign::Full | Sign::Stalled)) {
             self.wait.get_or_insert(run.began..run.began).end = run.began;
         } else if run.passed == Some(true) {
             self.wait = None;

@@ -25,7 +25,7 @@ pub(super) enum Excuse {
     HangInDoubt,
     /// checks.md: without the key `backend`, the address stays while any server counts as up.
     OtherBackend,
-    /// limits.md: the probe cannot judge a port behind a rate limit, or one that it may not reach.
+    /// limits.md: the probe cannot judge a port behind a rate limit, or one that it has not reached before.
     PortUnseen,
 }
 
@@ -40,12 +40,13 @@ pub(super) fn excuse(record: &Record, story: &Story, breach: &Breach) -> Option<
         return Some(Excuse::HttpCheckInOverload).filter(|_| breach.kind != Kind::Miss);
     }
 
-    let has_failed_check = |host| {
+    let has_had = |host, disturbance| {
         let mut episodes = record.episodes.iter().filter(|episode| episode.time.start < at);
-        episodes.any(|episode| episode.disturbance == FailCheck && episode.hosts.contains(&host))
+        episodes.any(|episode| episode.disturbance == disturbance && episode.hosts.contains(&host))
     };
+    let has_failed_check = |host| has_had(host, FailCheck);
     let old_holder = record.holder_at(at.before(NEAR / 100));
-    let is_port_unseen = (story.has(Feature::RateLimit) || suffers(&[BanHosts]))
+    let is_port_unseen = (story.has(Feature::RateLimit) || has_had(holder, BanHosts))
         && suffers(&[ClosePort])
         && record.fails((VIP, first_ports(story)[0]).into(), &(at.before(NEAR)..at));
     let is_application_unwatched =

@@ -3,10 +3,10 @@
 use netns_tests::{Result, guide};
 
 use super::known::{passes_with, story};
-use super::story::Disturbance::{CrashWithBrokenFile, Hang, LoseApplication, Move};
+use super::story::Disturbance::{CrashWithBrokenFile, Hang, LoseApplication};
 use super::story::Feature::{AdminSocket, UncheckedServer};
 use super::story::Proxy::Haproxy;
-use super::story::Target::{All, Backup, Holder};
+use super::story::Target::{All, Holder};
 
 #[test]
 fn proxies_fail_while_one_host_runs_d4c73ce() -> Result {
@@ -16,13 +16,8 @@ fn proxies_fail_while_one_host_runs_d4c73ce() -> Result {
 
 #[test]
 fn proxies_fail_while_one_host_runs_a3777a1() -> Result {
-    let steps = [
-        (LoseApplication, All),
-        (Move, Backup),
-        (LoseApplication, All),
-        (Hang, Holder),
-        (Hang, Holder),
-    ];
+    // The earlier release holds the address first, and says that it has no server.
+    let steps = [(LoseApplication, All), (Hang, Holder), (Hang, Holder)];
     let story = story(Haproxy, &[AdminSocket, UncheckedServer], &steps);
     passes_with(&story, &[guide::old_package("a3777a1")])
 }

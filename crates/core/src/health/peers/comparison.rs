@@ -8,7 +8,7 @@ use vipd_formats::wire::peer::fact::Fact;
 use vipd_formats::wire::peer::health::ProxyState;
 
 use crate::health::check::CheckState;
-use crate::health::fitness::replacement_time;
+use crate::health::fitness::TAKEOVER_TIME;
 use crate::health::standing::Standing;
 use crate::node::event::Action;
 use crate::node::event::range::GroupRange;
@@ -91,8 +91,8 @@ impl PeerHealth {
         let name = &group.config.name;
         let mut standings = present(host, now).filter_map(|node| self.standing(now, node, name));
         let has_rival = !group.is_fit() && standings.any(|standing| !standing.is_unfit());
-        let head_start = replacement_time(&group.config, &group.health);
-        !has_rival || self.trouble(now, worse, name).is_none_or(|why| now >= why.since + head_start)
+        !has_rival
+            || self.trouble(now, worse, name).is_none_or(|why| now >= why.since + TAKEOVER_TIME)
     }
 
     /// Whether clients would fare worse on a node than on this host.

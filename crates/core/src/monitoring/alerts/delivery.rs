@@ -126,6 +126,9 @@ pub(super) struct Queue {
     may_be_late: BTreeSet<String>,
     #[serde(skip)]
     pub(super) is_script: bool,
+    /// The groups for which the news that they flap was disproved, until the monitor has taken them.
+    #[serde(skip)]
+    pub(super) unsent_summaries: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -216,6 +219,9 @@ impl Queue {
         for alert in std::mem::take(&mut self.waiting) {
             let is_owed = alert.kind == Kind::Resolved && self.may_be_late.contains(&alert.group);
             if alert.is_disproved(hook, status) {
+                if alert.kind == Kind::Flapping {
+                    self.unsent_summaries.push(alert.group.clone());
+                }
                 self.disproved.push(alert.group);
                 self.failure = None;
             } else if !is_owed

@@ -174,6 +174,11 @@ impl Incident {
         self.open.is_some() || self.summary_at.is_some()
     }
 
+    /// Nobody was told that the group flaps, so the next alarm must not be held back.
+    pub(super) fn end_flapping(&mut self) {
+        self.summary_at = None;
+    }
+
     /// The all-clear for an alarm that no host remembers raising, if all is well.
     pub(super) fn all_clear(&self, poll: &Poll<'_>) -> Option<Alert> {
         let calm_for = poll.now.since(self.calm_since?);

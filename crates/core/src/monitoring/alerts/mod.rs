@@ -215,6 +215,9 @@ impl Monitor {
             }
 
             deliveries.extend(queue.next(&hook.name, status).map(|note| (hook.clone(), note)));
+            for group in queue.unsent_summaries.drain(..) {
+                self.groups.entry(group).and_modify(|(_, incident)| incident.end_flapping());
+            }
             self.queues.insert(hook.name.clone(), queue);
         }
         deliveries

@@ -7,6 +7,7 @@ use vipd_core::health::progress::{Clues, Grace, Sign};
 use vipd_sim::service::Process;
 
 use super::care::{PROGRESS, SOCKET, clusters};
+use super::events::Happening;
 use super::{S, Story};
 
 const SHARED: &str = "disqualify-shared";
@@ -199,6 +200,50 @@ fn a_lost_backend_is_a_warning_only_if_the_holder_alone_has_lost_it() {
         for host in story.nodes() {
             let text = story.world.condition(host, "backend-down").unwrap();
             assert!(text.contains("backend shop") && text.contains("the key `backend`"), "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_backup_without_a_route_goes_before_one_with_a_failing_check() {
+    for is_in_standby in [false, true] {
+        let [_, mut story] = clusters("nginx", &format!("{PROGRESS}{TWO_SCRIPTS}"));
+        story.fail([1], SECOND);
+        story.monitors.lacks_route[2] = true;
+        if is_in_standby {
+            story.begin(Happening::Standby(2), 100 * S);
+        }
+        story.run(15 * S).unwrap();
+
+        let moves = story.world.service().moves;
+        story.world.machine(0).process = Process::Hung;
+        story.world.machine(0).has_typo = true;
+        story.world.run(10 * S);
+
+        let successor = if is_in_standby { 1 } else { 2 };
+        assert_eq!((story.used(), story.world.service().moves), (successor, moves + 1));
+    }
+}
+
+#[test]
+fn clients_that_are_refused_or_wait_for_long_are_an_urgent_alert() {
+    let cases = [
+        ("nginx", PROGRESS, Finds::NoPort, "SOME CLIENTS ARE REFUSED"),
+        ("haproxy", WRITES, Finds::AWait, "NEW CLIENTS WAIT"),
+    ];
+    for (unit, check, fault, headline) in cases {
+        for mut story in clusters(unit, check) {
+            story.run(20 * S).unwrap();
+            story.find(story.nodes(), fault);
+            story.run(2 * S).unwrap();
+            story.find(story.nodes(), Finds::AllWell);
+            story.run(30 * S).unwrap();
+            assert_eq!(story.receiver.received.len(), 0);
+
+            story.find(story.nodes(), fault);
+            story.run(14 * S).unwrap();
+            let alerts: Vec<_> = story.receiver.received.iter().map(|alert| &alert.text).collect();
+            assert!(alerts.len() == 1 && alerts[0].contains(headline), "{alerts:#?}");
         }
     }
 }
