@@ -4,11 +4,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use vipd_formats::config::{self, SHORTEST_HANG};
+use vipd_formats::config::{self, Probe, Product, SHORTEST_HANG};
 use vipd_formats::types::Instant;
 
 use super::check::{CheckResult, SERVERS_SPREAD};
-use super::progress::{Clues, Grace, Sign};
+use super::progress::{Clues, Grace, Sign, hang_time};
 
 /// If a run ends this long after its time limit, this host has paused.
 const OVERRUN: Duration = Duration::from_millis(100);
@@ -109,7 +109,10 @@ impl CheckRuns {
             return RunOutcome::Counted;
         }
 
-        let hung_since = (clues.sign == Some(Sign::Hung)).then(|| run.began.before(patience));
+        let is_apache = matches!(&self.check.what, Probe::Progress(of) if Product::named(&of.unit) == Product::Apache);
+        let hung_for = hang_time(is_apache, patience);
+        let hung_since = (clues.sign == Some(Sign::Hung)).then(|| run.began.before(hung_for));
+
         self.reported_reason.clone_from(&found);
         self.reported_clues.clone_from(&clues);
         RunOutcome::Reported(CheckResult {
@@ -436,6 +439,26 @@ mod tests {
         let runs = [(true, Some(Sign::Slow), None), hung, hung];
         assert_eq!(reports(&runs)[1].sign, Some(Sign::Hung));
         assert_eq!(first_failure(&runs), Some(2));
+    }
+
+    #[test]
+    fn the_hang_of_apache_counts_from_ten_seconds_before_it_is_found() {
+        let text = "cluster = { name = 'c' }\n[[node]]\nname = 'a'\naddress = '192.0.2.1'\n\
+                    [[group]]\nname = 'lb'\nvrid = 1\naddresses = ['192.0.2.9/24']\n\
+                    [[check]]\nprogress = 'apache2.service'\n";
+        let mut runs = CheckRuns::new(&config::parse(text).unwrap().0.checks[0]);
+
+        let clues = Clues { sign: Some(Sign::Hung), ..Clues::default() };
+        let run = CheckRun {
+            began: at(30),
+            took: Duration::ZERO,
+            passed: Some(false),
+            found: Box::default(),
+            clues,
+        };
+        assert!(
+            matches!(runs.end(&run, 3 * S), RunOutcome::Reported(is) if is.silent_since == Some(at(20)))
+        );
     }
 
     #[test]

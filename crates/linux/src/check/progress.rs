@@ -135,7 +135,7 @@ impl Kind for ProgressCheck {
     }
 
     async fn changed(&mut self) {
-        match self.observer.progress.decides_in(self.observer.watched.times) {
+        match self.observer.progress.decides_in() {
             Some(left) => sleep(left).await,
             None if self.is_closed => sleep(CLOSED_INTERVAL).await,
             None => std::future::pending().await,

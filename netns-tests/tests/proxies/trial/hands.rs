@@ -151,7 +151,7 @@ impl<'a> Hands<'a> {
             }
             Disturbance::FillAdminSocket => drop(machines[n].sh("systemctl stop sessions")),
             Disturbance::LoseStaging => {
-                nft(&self.stage.backend, &format!("delete table inet staging{n}"))?
+                nft(&self.stage.backend, &format!("delete table inet staging{n}"))?;
             }
             Disturbance::BanHosts => nft(&hosts[n], "delete table inet banned")?,
             Disturbance::ClosePort => nft(&hosts[n], "delete table inet closed")?,

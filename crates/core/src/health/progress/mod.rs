@@ -71,6 +71,8 @@ pub struct Progress {
     stuck_for: Duration,
     asleep_for: Duration,
     workers_asleep_for: Duration,
+    /// How long this proxy may stand still.
+    hang_time: Duration,
     finding: Finding,
     /// When the last look was taken, also if nobody waited, and how long after the one before it.
     looked_at: Option<Instant>,
@@ -86,6 +88,11 @@ pub struct Times {
     pub longest_step: Duration,
 }
 
+/// How long a proxy must stand still to count as hung. A reload of Apache looks like a hang.
+pub(super) fn hang_time(is_apache: bool, patience: Duration) -> Duration {
+    if is_apache { patience.max(LONG_WAIT) } else { patience }
+}
+
 impl Progress {
     /// Whether the next look needs the connections, if it finds clients waiting.
     pub fn is_suspicious(&self) -> bool {
@@ -93,8 +100,8 @@ impl Progress {
     }
 
     /// When a further look could find a hang, if the proxy stands still now.
-    pub fn decides_in(&self, times: Times) -> Option<Duration> {
-        let left = times.patience.saturating_sub(self.stuck_for.max(self.asleep_for));
+    pub fn decides_in(&self) -> Option<Duration> {
+        let left = self.hang_time.saturating_sub(self.stuck_for.max(self.asleep_for));
         (self.is_suspicious() && !left.is_zero()).then_some(left)
     }
 
@@ -110,6 +117,7 @@ impl Progress {
             return Finding::Working;
         }
 
+        self.hang_time = hang_time(look.design == Design::Apache, times.patience);
         self.measure_effort(look, times);
         let has_shrunk = self.follow_queues(look);
         let has_first_left = self.follow_first_in_line(look);
@@ -160,10 +168,7 @@ impl Progress {
             return Finding::Full;
         }
 
-        // A reload of Apache looks like a hang.
-        let hang_time =
-            if look.design == Design::Apache { patience.max(LONG_WAIT) } else { patience };
-        if !is_full && self.hangs(look, hang_time) {
+        if !is_full && self.hangs(look, self.hang_time) {
             return Finding::Hung;
         }
 
