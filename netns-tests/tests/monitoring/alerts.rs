@@ -125,6 +125,13 @@ fn each_fault_fires_its_own_alert_and_no_other() -> Result {
     wait_for(&cluster, "a host has another file", &["VipdWarning configuration-differs"])?;
     cluster.hosts[third].write("vipd/vipd.toml", &config)?;
     cluster.ctl(third, &["reload"])?;
+    // The others remember what that host has said for about as long as the shortened rules wait.
+    for host in [first, second] {
+        wait_until("the end of an outdated warning", 20 * SECOND, || {
+            let conditions = cluster.vipd(host).status()?["groups"][0]["conditions"].to_string();
+            Ok(!conditions.contains("address-list-differs"))
+        })?;
+    }
     wait_for(&cluster, "it has the same again", &[])?;
 
     fs::write(&switch, "").map_err(Error::io("write a switch"))?;
