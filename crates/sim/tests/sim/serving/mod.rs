@@ -212,6 +212,12 @@ fn served_again_is_not_the_last_word_before_outages_that_are_held_back() {
     Story::new(10287).play(Story::any_scene).unwrap();
 }
 
+/// The backup of a pair takes over just after the switch has failed.
+#[test]
+fn a_failover_without_a_network_is_told_when_clients_arrive() {
+    Story::new(680).play(Story::any_scene).unwrap();
+}
+
 /// With short intervals, a backup takes over before it misses the messages of the holder.
 #[test]
 fn an_outage_of_the_switch_is_no_failover() {

@@ -43,6 +43,12 @@ pub(super) struct Monitors {
     broken_at: Instant,
 }
 
+fn is_open_outage(alert: &Note) -> bool {
+    alert.severity == Severity::Error
+        || alert.text.starts_with("FLAPPING")
+        || alert.text.contains("does not know whether")
+}
+
 impl Story {
     fn complete_status(&self, host: usize) -> Status {
         let (mut status, running) = (self.world.status(host), &self.monitors.hosts[host]);
@@ -162,10 +168,7 @@ impl Story {
 
     fn deliver(&mut self, host: usize, alert: Note) -> Result<(), String> {
         let now = self.world.now;
-        let is_open_outage = alert.severity == Severity::Error
-            || alert.text.starts_with("FLAPPING")
-            || alert.text.contains("does not know whether");
-        self.monitors.last_attempt = Some((now, is_open_outage));
+        self.monitors.last_attempt = Some((now, is_open_outage(&alert)));
         if alert.text.starts_with("FLAPPING") {
             self.monitors.summary_at = Some(now);
         }
@@ -177,7 +180,10 @@ impl Story {
     fn demand_alert(&mut self) -> Outcome {
         let (now, Monitors { served_at, last_attempt, .. }) = (self.world.now, &self.monitors);
         let is_told = last_attempt.is_some_and(|(at, is_open)| is_open || at >= *served_at);
-        if now <= *served_at + ALERT_WITHIN || is_told {
+        let has_queued = |host| self.receiver.last_queued(host).is_some_and(is_open_outage);
+        let is_queued = self.nodes().any(|host| has_queued(host) && !self.world.is_connected(host))
+            && self.nodes().all(|host| has_queued(host) || !self.runs(host));
+        if now <= *served_at + ALERT_WITHIN || is_told || is_queued {
             return Ok(());
         }
 

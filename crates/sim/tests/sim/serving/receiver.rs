@@ -27,9 +27,7 @@ pub(super) struct Receiver {
     pub(super) received: Vec<Note>,
     /// The mails in the queue of each host, and when that host last could not send.
     queues: [(Vec<Note>, Instant); 3],
-    /// What has left vipd, and when it was raised by the clock of the world.
-    sent: Vec<(Instant, String)>,
-    senders: Vec<usize>,
+    sent: Vec<Sent>,
     /// How many of those were judged.
     judged: usize,
     /// When at least some clients were not served.
@@ -41,6 +39,16 @@ pub(super) struct Receiver {
     is_paused: [bool; 3],
 }
 
+/// A message that has left vipd. The times are those of the world.
+#[derive(Debug)]
+struct Sent {
+    sender: usize,
+    raised_at: Instant,
+    /// Not known of a mail that has waited in a queue.
+    received_at: Option<Instant>,
+    text: String,
+}
+
 impl Receiver {
     pub(super) fn last_move(&self) -> Option<Instant> {
         self.moves.last().copied()
@@ -48,14 +56,19 @@ impl Receiver {
 
     /// The earliest time that a message can be about: shortly before its sender's last all-clear.
     fn incident_began(&self, message: usize) -> Instant {
-        let is_all_clear_of_sender = |ix: &usize| {
-            self.senders[*ix] == self.senders[message] && is_all_clear(&self.sent[*ix].1)
+        let is_all_clear_of_sender = |earlier: &&Sent| {
+            earlier.sender == self.sent[message].sender && is_all_clear(&earlier.text)
         };
-        match (0..message).rfind(is_all_clear_of_sender) {
-            Some(ix) => self.sent[ix].0.before(3 * ALARM_DELAY),
+        match self.sent[..message].iter().rfind(is_all_clear_of_sender) {
+            Some(all_clear) => all_clear.raised_at.before(3 * ALARM_DELAY),
             // Nobody is served at first.
             None => Instant::BOOT + 11 * S,
         }
+    }
+
+    /// The mail that will be the last word, because it waits on a host without a network.
+    pub(super) fn last_queued(&self, host: usize) -> Option<&Note> {
+        self.queues[host].0.last()
     }
 
     fn had_outage(&self, from: Instant, to: Instant) -> bool {
@@ -85,8 +98,10 @@ impl Story {
         }
 
         let raised_at = self.world.now.before(self.world.local(host).since(alert.at));
-        self.receiver.sent.push((raised_at, alert.text.clone()));
-        self.receiver.senders.push(host);
+        let received_at = is_reached.then_some(self.world.now);
+        let text = alert.text.clone();
+        self.receiver.sent.push(Sent { sender: host, raised_at, received_at, text });
+
         if is_reached {
             // The script for mail empties the queue first.
             if alert.text.starts_with("OK") || alert.text.starts_with("SERVED AGAIN") {
@@ -131,13 +146,16 @@ impl Story {
     pub(super) fn demand_true_alarms(&mut self) -> Outcome {
         let judged = std::mem::replace(&mut self.receiver.judged, self.receiver.sent.len());
         for ix in judged..self.receiver.sent.len() {
-            let (at, text) = &self.receiver.sent[ix];
+            let Sent { raised_at: at, received_at, text, .. } = &self.receiver.sent[ix];
             let title = text.split(':').next().unwrap_or_default();
             let speaks_of_past = text.contains("was DOWN") || title.starts_with("SERVED AGAIN");
 
             if title == "FAILOVER" {
                 let is_recent = |then: &Instant| (at.before(3 * ALARM_DELAY)..=*at).contains(then);
-                let is_true = self.receiver.moves.iter().any(is_recent);
+                // The clients of a host that has taken over without a network arrive with its message.
+                let on_its_way = *at..=received_at.unwrap_or(self.world.now);
+                let mut moves = self.receiver.moves.iter();
+                let is_true = moves.any(|then| is_recent(then) || on_its_way.contains(then));
                 let has_just_woken =
                     self.receiver.wakings.iter().any(|woke| is_recent(&woke.before(S)));
                 if !is_true && has_just_woken {
@@ -157,7 +175,7 @@ impl Story {
 
             let is_true = self.receiver.had_outage(since, *at + WATCH_INTERVAL);
             let mut all = self.receiver.sent.iter();
-            if !is_true && all.any(|(then, text)| *then >= since && text.contains("TWO HOSTS")) {
+            if !is_true && all.any(|one| one.raised_at >= since && one.text.contains("TWO HOSTS")) {
                 self.excuses.insert(Excuse::TwoHolders);
                 continue;
             }
@@ -170,9 +188,7 @@ impl Story {
     pub(super) fn demand_all_clear(&mut self) -> Outcome {
         self.run(QUEUE_RUN)?;
         let end = self.world.now + SETTLED_AFTER;
-        while let Some((_, last)) =
-            self.receiver.sent.last().filter(|(_, text)| !is_all_clear(text))
-        {
+        while let Some(last) = self.receiver.sent.last().filter(|last| !is_all_clear(&last.text)) {
             self.demand(Rule::LastWord, self.world.now < end, || format!("{last:?}"))?;
             self.run(5 * S)?;
         }
