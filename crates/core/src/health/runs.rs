@@ -4,11 +4,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use vipd_formats::config::{self, Probe, Product, SHORTEST_HANG};
+use vipd_formats::config::{self, SHORTEST_HANG};
 use vipd_formats::types::Instant;
 
 use super::check::{CheckResult, SERVERS_SPREAD};
-use super::progress::{Clues, Grace, Sign, hang_time};
+use super::progress::{Clues, Grace, Sign};
 
 /// If a run ends this long after its time limit, this host has paused.
 const OVERRUN: Duration = Duration::from_millis(100);
@@ -109,8 +109,7 @@ impl CheckRuns {
             return RunOutcome::Counted;
         }
 
-        let is_apache = matches!(&self.check.what, Probe::Progress(of) if Product::named(&of.unit) == Product::Apache);
-        let hung_for = hang_time(is_apache, patience);
+        let hung_for = clues.hung_for.max(patience);
         let hung_since = (clues.sign == Some(Sign::Hung)).then(|| run.began.before(hung_for));
 
         self.reported_reason.clone_from(&found);
@@ -129,7 +128,7 @@ impl CheckRuns {
 
     /// Returns for how long the proxy has left the runs waiting since it last answered one.
     fn follow_wait(&mut self, run: &CheckRun) -> Duration {
-        if matches!(run.clues.sign, Some(Sign::Waiting | Sign::Slow | Sign::Full | Sign::Stalled)) {
+        if run.clues.sign.is_some_and(Sign::leaves_check_waiting) {
             self.wait.get_or_insert(run.began..run.began).end = run.began;
         } else if run.passed == Some(true) {
             self.wait = None;
@@ -442,13 +441,13 @@ mod tests {
     }
 
     #[test]
-    fn the_hang_of_apache_counts_from_ten_seconds_before_it_is_found() {
+    fn a_hang_counts_from_when_the_proxy_began_to_stand_still() {
         let text = "cluster = { name = 'c' }\n[[node]]\nname = 'a'\naddress = '192.0.2.1'\n\
                     [[group]]\nname = 'lb'\nvrid = 1\naddresses = ['192.0.2.9/24']\n\
-                    [[check]]\nprogress = 'apache2.service'\n";
+                    [[check]]\nweb-server = '127.0.0.1:80'\n";
         let mut runs = CheckRuns::new(&config::parse(text).unwrap().0.checks[0]);
 
-        let clues = Clues { sign: Some(Sign::Hung), ..Clues::default() };
+        let clues = Clues { sign: Some(Sign::Hung), hung_for: 10 * S, ..Clues::default() };
         let run = CheckRun {
             began: at(30),
             took: Duration::ZERO,

@@ -18,12 +18,12 @@ const BACKUP_PORT_DELAY: Duration = Duration::from_secs(3);
 
 impl CheckState {
     pub(super) fn lets_clients_wait(&self) -> bool {
-        matches!(self.sign, Some(Sign::Slow | Sign::Full | Sign::Stalled))
+        self.sign.is_some_and(Sign::lets_clients_wait)
     }
 
     /// Whether the check passes only because the proxy does not hang, and shows nothing of the database.
     fn waits_for_database(&self) -> bool {
-        let waits = self.sign == Some(Sign::Waiting) || self.lets_clients_wait();
+        let waits = self.sign.is_some_and(Sign::leaves_check_waiting);
         waits && matches!(self.probe(), Probe::Postgresql(_))
     }
 

@@ -148,7 +148,8 @@ impl Kind for ProgressCheck {
 
     fn clues(&self) -> Clues {
         let grace = (self.is_closed && self.sign != Some(Sign::Hung)).then_some(Grace::Reload);
-        Clues { sign: self.sign, grace, ..Clues::default() }
+        let hung_for = self.observer.progress.hung_for();
+        Clues { sign: self.sign, hung_for, grace, ..Clues::default() }
     }
 }
 

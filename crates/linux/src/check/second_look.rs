@@ -96,6 +96,7 @@ impl SecondLook {
         let finding = progress.judge(&seen.look, watched.times);
         if finding == Finding::Hung && seen.obstacle.is_none() {
             self.clues.sign = Some(Sign::Hung);
+            self.clues.hung_for = progress.hung_for();
             return None;
         }
 

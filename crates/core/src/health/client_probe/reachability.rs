@@ -103,9 +103,11 @@ impl Reachability {
 
     /// The address at which to watch for a new client from now on.
     pub(super) fn take_watch(&mut self, now: Instant) -> Option<IpAddr> {
-        let address = self
-            .silent
-            .filter(|_| now >= self.watched_until && self.open_to_clients().is_none())?;
+        if now < self.watched_until || self.open_to_clients().is_some() {
+            return None;
+        }
+
+        let address = self.silent?;
         self.watched_until = now + CLIENT_WATCH_TIME;
         Some(address)
     }

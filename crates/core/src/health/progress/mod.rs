@@ -88,15 +88,15 @@ pub struct Times {
     pub longest_step: Duration,
 }
 
-/// How long a proxy must stand still to count as hung. A reload of Apache looks like a hang.
-pub(super) fn hang_time(is_apache: bool, patience: Duration) -> Duration {
-    if is_apache { patience.max(LONG_WAIT) } else { patience }
-}
-
 impl Progress {
     /// Whether the next look needs the connections, if it finds clients waiting.
     pub fn is_suspicious(&self) -> bool {
         !self.queues.is_empty()
+    }
+
+    /// See [`Clues::hung_for`].
+    pub fn hung_for(&self) -> Duration {
+        if self.finding == Finding::Hung { self.hang_time } else { Duration::ZERO }
     }
 
     /// When a further look could find a hang, if the proxy stands still now.
@@ -117,7 +117,10 @@ impl Progress {
             return Finding::Working;
         }
 
-        self.hang_time = hang_time(look.design == Design::Apache, times.patience);
+        // A reload of Apache looks like a hang.
+        let reload_time = if look.design == Design::Apache { LONG_WAIT } else { Duration::ZERO };
+        self.hang_time = times.patience.max(reload_time);
+
         self.measure_effort(look, times);
         let has_shrunk = self.follow_queues(look);
         let has_first_left = self.follow_first_in_line(look);

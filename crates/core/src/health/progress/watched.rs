@@ -1,6 +1,7 @@
 //! What a check is told about its proxy, and what it tells the core about it.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use vipd_formats::config::{Check, Config, Probe, Product, SHORTEST_HANG};
 use vipd_formats::types::Family;
@@ -30,6 +31,16 @@ pub enum Sign {
     OnlyUnchecked,
 }
 
+impl Sign {
+    pub(crate) fn lets_clients_wait(self) -> bool {
+        matches!(self, Self::Slow | Self::Full | Self::Stalled)
+    }
+
+    pub(crate) fn leaves_check_waiting(self) -> bool {
+        self == Self::Waiting || self.lets_clients_wait()
+    }
+}
+
 /// Why a check that has got a clear refusal is still given time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Grace {
@@ -44,6 +55,8 @@ pub enum Grace {
 pub struct Clues {
     /// The state of the proxy.
     pub sign: Option<Sign>,
+    /// For how long a hung proxy had stood still when that was proved.
+    pub hung_for: Duration,
     /// Why a failure may soon be over, or soon be shared.
     pub grace: Option<Grace>,
     /// The backends of HAProxy that have no server up.
