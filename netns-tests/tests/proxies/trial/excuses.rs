@@ -15,6 +15,8 @@ use super::story::{Feature, Proxy, Story};
 pub(super) enum Excuse {
     /// checks.md: an `http` check fails in an overload, and the address moves now and then.
     HttpCheckInOverload,
+    /// limits.md: an `http` check fails in its own time while Apache reloads.
+    HttpCheckInReload,
     /// checks.md: vipd believes a check of the file, also if clients do not need what it tests.
     CheckFails,
     /// limits.md: a full nginx is noticed up to a minute late.
@@ -54,7 +56,13 @@ pub(super) fn excuse(record: &Record, story: &Story, breach: &Breach) -> Option<
 
     let excuses = match breach.kind {
         Kind::Harm => {
-            vec![(Excuse::CheckFails, has_failed_check(old_holder) && !has_failed_check(holder))]
+            let is_reload_too_slow = story.proxy == Proxy::Apache
+                && story.has(Feature::ApplicationCheck)
+                && record.suffers(at, old_holder, &[SlowReload]);
+            vec![
+                (Excuse::CheckFails, has_failed_check(old_holder) && !has_failed_check(holder)),
+                (Excuse::HttpCheckInReload, is_reload_too_slow),
+            ]
         }
         Kind::Miss => {
             let has_old_workers = story.has(Feature::Streams)

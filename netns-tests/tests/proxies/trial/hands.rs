@@ -49,7 +49,7 @@ impl<'a> Hands<'a> {
                 self.files[n].extra = if is_nginx {
                     "upstream other { server other.test; }"
                 } else {
-                    "<VirtualHost other.test:81>\n</VirtualHost>\n<VirtualHost third.test:81>\n</VirtualHost>"
+                    "<VirtualHost other.test:81>\n</VirtualHost>"
                 };
                 self.reload(n);
             }

@@ -164,5 +164,10 @@ fn other_programs_fill_the_admin_socket_of_a_quiet_site() -> Result {
 
 #[test]
 fn old_workers_go_on_with_their_streams_while_the_new_one_is_stuck() -> Result {
-    passes(&story(Nginx, &[Streams], &[(Reload, Holder), (StallLog, Holder)]))
+    let story = story(Nginx, &[Streams], &[(Reload, Holder), (StallLog, Holder)]);
+    let outcome = try_story(&story, &[])?;
+
+    assert!(outcome.failure.is_none(), "{}", outcome.failure.unwrap_or_default());
+    assert!(outcome.has_said_down);
+    Ok(())
 }

@@ -17,6 +17,7 @@ mod excuses;
 mod files;
 mod hands;
 mod judge;
+mod keepalived;
 mod known;
 mod mixed;
 mod play;
@@ -35,7 +36,7 @@ use netns_tests::{Result, Stamp, pause, side_by_side};
 
 use excuses::Excuse;
 use judge::{Breach, Record};
-use stage::Stage;
+use stage::{Daemon, Stage};
 use story::{Feature, Story};
 
 /// How many stories of a search run at once.
@@ -44,6 +45,7 @@ const AT_ONCE: u32 = 6;
 #[derive(Default)]
 struct Outcome {
     excuses: BTreeSet<Excuse>,
+    has_said_down: bool,
     /// What has happened, if a rule was broken without an excuse.
     failure: Option<String>,
 }
@@ -51,7 +53,7 @@ struct Outcome {
 /// Plays a story. `packages` are those of the first hosts, if they do not run this build.
 fn try_story(story: &Story, packages: &[PathBuf]) -> Result<Outcome> {
     let other = std::env::var_os("VIPD_TRIAL_PACKAGE").map(|path| vec![path.into(); story.hosts]);
-    let stage = Stage::set_up(story, other.as_deref().unwrap_or(packages))?;
+    let stage = Stage::set_up(story, Daemon::Vipd, other.as_deref().unwrap_or(packages))?;
     let record = play::play(&stage)?;
 
     let start = record.time.start..record.time.start + Duration::from_secs(5);
@@ -68,6 +70,7 @@ fn try_story(story: &Story, packages: &[PathBuf]) -> Result<Outcome> {
     let is_broken = breaches.iter().any(|breach| breach.excuse.is_none());
     Ok(Outcome {
         excuses: breaches.iter().filter_map(|breach| breach.excuse).collect(),
+        has_said_down: record.readings.iter().any(|reading| reading.text.starts_with("DOWN")),
         failure: is_broken.then(|| report(&stage, &record, &breaches)),
     })
 }

@@ -3,16 +3,18 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use netns_tests::nspawn::{Host as Machine, Rootfs};
 use netns_tests::three_nodes::VIP;
-use netns_tests::{Host, Lab, Result, Watch, guide, run};
+use netns_tests::{Host, Lab, Result, Watch, guide, run, wait_until};
 
 use super::application::Application;
 use super::files::{
     APPLICATION, APPLICATION_PORT, LOG, PEM, ProxyFile, SECOND_PORT, SIDE_PORT, STAGING_PORT,
     TLS_PORT, first_ports,
 };
+use super::keepalived;
 use super::protocols::Protocol;
 use super::story::{Feature, Proxy, Story};
 
@@ -20,9 +22,15 @@ pub(super) const VIP6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x34, 0, 0, 0, 0, 0, 0x8
 pub(super) const CLIENT: &str = "192.168.34.10";
 const FILE: &str = "/etc/vipd/vipd.toml";
 
-const PACKAGES: &str = "nginx apache2 pgbouncer dnsmasq postfix";
-const FINISH: &str =
-    r#"chroot "$root" systemctl disable haproxy nginx apache2 pgbouncer dnsmasq postfix"#;
+const PACKAGES: &str = "nginx apache2 pgbouncer dnsmasq postfix keepalived curl socat";
+const FINISH: &str = r#"chroot "$root" systemctl disable haproxy nginx apache2 pgbouncer dnsmasq postfix keepalived"#;
+
+/// The program that moves the address.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Daemon {
+    Vipd,
+    Keepalived,
+}
 
 pub(super) struct Stage {
     pub(super) story: Story,
@@ -58,8 +66,8 @@ pub(super) fn first_file(story: &Story, n: usize) -> ProxyFile {
 
 impl Stage {
     /// Host number `n` gets `packages[n]`, or else the package of this build.
-    pub(super) fn set_up(story: &Story, packages: &[PathBuf]) -> Result<Self> {
-        let root = Rootfs::ensure_with("trial-1", PACKAGES, FINISH).expect("a root file system");
+    pub(super) fn set_up(story: &Story, daemon: Daemon, packages: &[PathBuf]) -> Result<Self> {
+        let root = Rootfs::ensure_with("trial-2", PACKAGES, FINISH).expect("a root file system");
         let lab = Lab::new("trial")?;
         let backend = lab.host("backend", &[&format!("{APPLICATION}/24"), "fd00:34::20/64"])?;
         let client = lab.host("client", &[&format!("{CLIENT}/24"), "fd00:34::10/64"])?;
@@ -107,8 +115,20 @@ impl Stage {
             _applications: applications,
             lab,
         };
-        stage.start_vipd();
+        match daemon {
+            Daemon::Vipd => stage.start_vipd(),
+            Daemon::Keepalived => stage.start_keepalived()?,
+        }
         Ok(stage)
+    }
+
+    fn start_keepalived(&self) -> Result {
+        for (n, machine) in self.machines.iter().enumerate() {
+            keepalived::start(&self.story, machine, 150 - n);
+            let has_holder = || Ok(self.watch.events().iter().any(|event| event.ip == VIP));
+            wait_until("a holder", Duration::from_secs(30), has_holder)?;
+        }
+        Ok(())
     }
 
     fn start_vipd(&self) {
@@ -211,11 +231,13 @@ pub(super) fn nft(host: &Host, command: &str) -> Result {
 
 fn start_proxy(story: &Story, machine: &Machine, file: &ProxyFile) {
     machine.write(story.proxy.path(), file.text(story).as_bytes(), 0o644).expect("the file");
+
+    let dns_seconds = if story.has(Feature::PatientResolver) { 9 } else { 6 };
     machine.sh(&format!(
         "dpkg -i /root/vipd.deb
          echo 'unit postfix@-.service' >/etc/vipd/allowed
          echo '\"app\" \"\"' >/etc/pgbouncer/userlist.txt
-         printf 'nameserver {APPLICATION}\\noptions timeout:3 attempts:1\\n' >/etc/resolv.conf
+         printf 'nameserver {APPLICATION}\\noptions timeout:{dns_seconds} attempts:1\\n' >/etc/resolv.conf
          mkfifo -m 666 {LOG}; systemd-run --unit log sh -c 'exec cat <>{LOG} >/dev/null'
          systemctl start {}",
         story.proxy.unit()

@@ -48,6 +48,8 @@ pub(super) enum Feature {
     Streams,
     /// No new client comes, and the first port has only idle streams.
     Quiet,
+    /// The resolver waits longer than the `http` check does. No seed draws this.
+    PatientResolver,
     /// Each failure is repaired only after the next one.
     LateRepairs,
 }
@@ -228,7 +230,7 @@ impl Story {
             | Feature::Streams
             | Feature::Quiet => self.is_web() || self.is_haproxy(),
             Feature::LocalApplication => self.is_web() && self.has(Feature::ApplicationCheck),
-            Feature::SideCheck | Feature::LateRepairs => true,
+            Feature::SideCheck | Feature::PatientResolver | Feature::LateRepairs => true,
         }
     }
 
