@@ -188,7 +188,7 @@ fn apply_warns_of_a_new_address_that_another_machine_has() -> Result {
         cluster.ctl(0, &["apply", "--dry-run", &new.to_string_lossy()])
     };
     let (free, used) = (dry_run("192.168.34.201")?, dry_run("192.168.34.200")?);
-    assert!(free.contains("no connection is cut"), "{free}");
+    assert!(free.contains("no connection is cut, unless a check"), "{free}");
     assert!(used.contains("in use") && used.contains(&cluster.client.mac()), "{used}");
     Ok(())
 }

@@ -33,7 +33,7 @@ pub fn planned(report: &ApplyReport, view: &View) -> String {
     };
     out += "\nFor clients: ";
     if costs.is_empty() {
-        out += "no connection is cut";
+        out += "no connection is cut, unless a check of this file fails on the holder";
     } else {
         out += &costs.join(".\n");
     }

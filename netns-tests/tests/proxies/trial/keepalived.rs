@@ -65,10 +65,14 @@ pub(super) fn start(story: &Story, machine: &Machine, priority: usize) {
     machine.sh("systemctl start keepalived");
 }
 
-fn play_with(daemon: Daemon, story: &Story) -> Result<Vec<Breach>> {
+fn play_with(daemon: Daemon, story: &Story) -> Result<Record> {
     let record = play(&Stage::set_up(story, daemon, &[])?)?;
     println!("{daemon:?} in {story:?}: {}", describe(&record));
-    Ok(record.breaches(story))
+    Ok(record)
+}
+
+fn moves(record: &Record) -> usize {
+    record.holders.iter().filter(|(at, _)| record.time.contains(at)).count()
 }
 
 /// The connections that a move has cut are reset only by vipd. With keepalived, waiting clients hang.
@@ -77,21 +81,26 @@ fn describe(record: &Record) -> String {
     let failed = attempts.clone().filter(|attempt| !attempt.is_served);
     format!(
         "{} moves, {} connections reset, {} of {} new clients failed",
-        record.holders.iter().filter(|(at, _)| record.time.contains(at)).count(),
+        moves(record),
         record.resets.len(),
         failed.count(),
         attempts.count()
     )
 }
 
-/// The story needs the excuse for vipd, and keepalived breaks the same rule in it.
+/// The story needs the excuse for vipd, and keepalived also moves the address, or has the same miss.
 fn is_shared(excuse: Excuse, kind: Kind, story: &Story) -> Result {
-    let of_vipd = play_with(Daemon::Vipd, story)?;
+    let of_vipd = play_with(Daemon::Vipd, story)?.breaches(story);
     let is_excused = |breach: &Breach| breach.kind == kind && breach.excuse == Some(excuse);
     assert!(of_vipd.iter().any(is_excused), "vipd did not need {excuse:?}");
 
     let of_keepalived = play_with(Daemon::Keepalived, story)?;
-    assert!(of_keepalived.iter().any(|breach| breach.kind == kind), "keepalived did better");
+    let does_the_same = if kind == Kind::Harm {
+        moves(&of_keepalived) > 0
+    } else {
+        of_keepalived.breaches(story).iter().any(|breach| breach.kind == kind)
+    };
+    assert!(does_the_same, "keepalived did better");
     Ok(())
 }
 

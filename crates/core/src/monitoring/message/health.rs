@@ -200,10 +200,11 @@ fn clients_wait(node: Option<&str>, is_stalled: bool) -> Words {
         return error(
             Name::ClientsWaiting,
             format!(
-                "the proxy on {host} accepts nobody: it hangs, has no free files, or waits for the application"
+                "the proxy on {host} accepts nobody: it hangs, is at a limit of clients or files, or \
+                 waits for the application"
             ),
             "New clients are not served. The address stays, because vipd cannot tell which",
-            format!("{step}. If it hangs, restart it"),
+            format!("{step}. Check its own limits, too. Restart it only if it hangs"),
         );
     }
 
