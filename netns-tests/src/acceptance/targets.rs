@@ -11,6 +11,8 @@ use super::step::Step;
 const LOSS: [Step; 2] = [Step::PowerLoss, Step::NetworkCut];
 /// Only a check notices these faults.
 const UNHEALTHY: [Step; 2] = [Step::ProxyHangs, Step::DatabasesCut];
+/// The proof of a hang takes 2 s, also with a short lease.
+const HANG_MS: u64 = 4000;
 /// A holder that is cut off from the databases waits for HAProxy's own checks, and at least 5 s.
 const CUT_OFF_MS: u64 = 8000;
 /// This work must cut no connection.
@@ -84,7 +86,7 @@ impl Report {
             self.of(Manager::Vipd, &HARMLESS).chain(self.of(Manager::FastVipd, &HARMLESS));
         let cuts = harmless.map(|m| m.cuts).sum();
         let fixed = [
-            worst("write gap: hung proxy", &[Step::ProxyHangs], |m| m.write, 2000),
+            worst("write gap: hung proxy", &[Step::ProxyHangs], |m| m.write, HANG_MS),
             worst(
                 "write gap: cut off from the databases",
                 &[Step::DatabasesCut],
