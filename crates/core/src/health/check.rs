@@ -390,18 +390,8 @@ impl Health {
 
     /// The points for failing checks with `effect = "score"`.
     pub(crate) fn points(&self) -> u8 {
-        let weight = |k: &CheckState| match (k.effect, k.is_counted()) {
-            (Effect::Score(weight), true) => weight,
-            (
-                Effect::Score(_)
-                | Effect::Disqualify
-                | Effect::Warn
-                | Effect::Require
-                | Effect::Role,
-                _,
-            ) => 0,
-        };
-        let sum = self.checks.iter().map(weight).fold(0_u8, u8::saturating_add);
+        let weight = |k: &CheckState| if let Effect::Score(weight) = k.effect { weight } else { 0 };
+        let sum = self.failing_scores().map(weight).fold(0_u8, u8::saturating_add);
         sum.min(Rank::UNFIT - 1)
     }
 

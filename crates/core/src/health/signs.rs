@@ -18,7 +18,7 @@ const BACKUP_PORT_DELAY: Duration = Duration::from_secs(3);
 
 impl CheckState {
     pub(super) fn lets_clients_wait(&self) -> bool {
-        self.sign.is_some_and(Sign::lets_clients_wait)
+        matches!(self.sign, Some(Sign::Slow | Sign::Full | Sign::Stalled))
     }
 
     /// Whether the check passes only because the proxy does not hang, and shows nothing of the database.

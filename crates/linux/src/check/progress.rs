@@ -44,10 +44,9 @@ impl ProgressCheck {
         // Only the daemon sets times, because a single look cannot show a hang.
         let times = Times { patience: Duration::MAX, longest_step: Duration::ZERO };
         let watched = Watched { unit: Some(what.unit.clone()), times, ..Watched::default() };
-        let observer = Observer::new(watched);
         Self {
             what,
-            observer,
+            observer: Observer::new(watched),
             sign: None,
             is_closed: false,
             test_at: Instant::default(),
@@ -101,16 +100,15 @@ impl Kind for ProgressCheck {
         let Seen { look, obstacle, lacks_port } = seen.map_err(|why| unseen(&why))?;
         let finding = self.observer.progress.judge(&look, self.observer.watched.times);
 
-        let closed_port = self.what.port.filter(|_| look.listeners.is_empty());
-        self.is_closed = closed_port.is_some() || lacks_port;
-        if let Some(port) = closed_port {
+        if let Some(port) = self.what.port.filter(|_| look.listeners.is_empty()) {
+            self.is_closed = true;
             return Err(format!("{unit} does not listen on port {port}").into());
         }
         if obstacle.is_some() || look.listeners.is_empty() {
-            self.is_closed = false;
             return Err(unseen(obstacle.unwrap_or("it listens on no TCP port")));
         }
 
+        self.is_closed = lacks_port;
         self.test(&look).await;
         let (sign, found) = match finding {
             Finding::Working if self.reception == Reception::TurnedAway => {

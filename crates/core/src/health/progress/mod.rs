@@ -107,13 +107,12 @@ impl Progress {
 
     /// Takes the next look.
     pub fn judge(&mut self, look: &Look, times: Times) -> Finding {
-        let unseen_for = look.at.since(self.looked_at.unwrap_or(look.at));
-        self.looked_at = Some(look.at);
-        self.unseen_for = unseen_for;
+        self.unseen_for = look.at.since(self.looked_at.replace(look.at).unwrap_or(look.at));
 
         let is_awaited = look.is_unanswered || look.listeners.iter().any(|one| one.waiting > 0);
         if !is_awaited {
-            *self = Self { looked_at: self.looked_at, unseen_for, ..Self::default() };
+            *self =
+                Self { looked_at: self.looked_at, unseen_for: self.unseen_for, ..Self::default() };
             return Finding::Working;
         }
 
@@ -167,10 +166,6 @@ impl Progress {
     fn conclude(&self, look: &Look, patience: Duration) -> Finding {
         // A full HAProxy with idle clients may sleep for a minute.
         let is_full = look.is_at_limit() && !self.neglects_clients(look) && !look.is_unanswered;
-        if is_full && self.asleep_for >= patience {
-            return Finding::Full;
-        }
-
         if !is_full && self.hangs(look, self.hang_time) {
             return Finding::Hung;
         }

@@ -1,5 +1,6 @@
 //! What a check is told about its proxy, and what it tells the core about it.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -32,12 +33,8 @@ pub enum Sign {
 }
 
 impl Sign {
-    pub(crate) fn lets_clients_wait(self) -> bool {
-        matches!(self, Self::Slow | Self::Full | Self::Stalled)
-    }
-
     pub(crate) fn leaves_check_waiting(self) -> bool {
-        self == Self::Waiting || self.lets_clients_wait()
+        matches!(self, Self::Waiting | Self::Slow | Self::Full | Self::Stalled)
     }
 }
 
@@ -73,7 +70,7 @@ pub struct Watched {
     /// The port that a `progress` check says it has.
     pub port: Option<u16>,
     /// The families in which clients connect to it.
-    pub families: Vec<Family>,
+    pub families: BTreeSet<Family>,
     /// The times by which the proxy is judged.
     pub times: Times,
 }
@@ -102,12 +99,8 @@ impl Watched {
             what.port.filter(|_| unit == Some(&what.unit))
         });
 
-        let mut families = Vec::new();
-        for address in groups.flat_map(|group| &group.addresses).filter(|a| !a.derived) {
-            if !families.contains(&Family::of(address.ip)) {
-                families.push(Family::of(address.ip));
-            }
-        }
+        let addresses = groups.flat_map(|group| &group.addresses).filter(|a| !a.derived);
+        let families = addresses.map(|address| Family::of(address.ip)).collect();
         Self { unit: unit.map(str::to_owned), file, port, families, times }
     }
 
