@@ -101,6 +101,20 @@ pub struct Target {
     queried_grants: BTreeSet<GateId>,
     /// Whether the last device of the level has cut its power. The others follow in the same turn.
     is_cutting: bool,
+    /// The grants that are unresolved now.
+    latest_grants: BTreeSet<GateId>,
+    recheck: Option<Recheck>,
+}
+
+/// Grants have become known while the power was being cut, as when a voter has rebooted. The devices are
+/// told to switch off once more before the node may boot. That proves it, and spares it a second cut.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Recheck {
+    why: FenceReason,
+    grants: BTreeSet<GateId>,
+    devices: Vec<DeviceIx>,
+    /// How many of them have answered.
+    answers: usize,
 }
 
 impl Target {
@@ -156,6 +170,11 @@ impl Target {
     /// Moves the fencing forward as far as possible.
     pub fn step(&mut self, now: Instant, input: &FenceInput<'_>, out: &mut Vec<FenceEffect>) {
         self.recent.retain(|until| now < *until);
+        self.latest_grants = input.request.iter().flat_map(|one| &one.grants).copied().collect();
+        if self.recheck.is_some() {
+            return self.power_on.wait(now);
+        }
+
         // Each pass moves to the next phase or ends in a phase that waits.
         for _ in 0..4 {
             let before = std::mem::discriminant(&self.phase);
@@ -326,7 +345,9 @@ impl Target {
         action: FenceAction,
         out: &mut Vec<FenceEffect>,
     ) {
-        if power == Power::Off {
+        if power == Power::Off && self.recheck.is_some() {
+            self.continue_recheck(result.is_ok(), action, out);
+        } else if power == Power::Off {
             let Phase::Fencing { why, began, at: None, .. } = self.phase else {
                 // Its watchdog or an operator was first. It may have started again since then.
                 if result == Ok(true) {
@@ -353,6 +374,22 @@ impl Target {
         }
     }
 
+    fn continue_recheck(&mut self, is_off: bool, action: FenceAction, out: &mut Vec<FenceEffect>) {
+        let Some(mut recheck) = self.recheck.take() else { return };
+        recheck.answers += 1;
+        if is_off && let Some(next) = recheck.devices.get(recheck.answers) {
+            out.push(FenceEffect::Off(*next));
+            self.recheck = Some(recheck);
+            return;
+        }
+
+        let Recheck { why, grants, devices, .. } = recheck;
+        if is_off {
+            out.push(FenceEffect::Down { proof: Proof::Found, why, took: Duration::ZERO, grants });
+        }
+        self.power_on.switch_on(&devices, action, out);
+    }
+
     /// Nothing was switched, as this host itself has lost its network.
     pub fn host_cut_off(
         &mut self,
@@ -361,6 +398,7 @@ impl Target {
         action: FenceAction,
         out: &mut Vec<FenceEffect>,
     ) {
+        self.continue_recheck(false, action, out);
         if let Phase::Fencing { why, began, at: None, .. } = self.phase {
             self.apply_next(now, why, began, Next::Failed, text, action, out);
         }
@@ -393,9 +431,17 @@ impl Target {
                 let proof = if switched { Proof::Switched } else { Proof::Found };
                 self.phase = Phase::Down { proof, why, at: now };
                 let grants = std::mem::take(&mut self.grants);
+                let late = &self.latest_grants - &grants;
                 out.push(FenceEffect::Down { proof, why, took, grants });
                 self.power_on.fencing_ended(now);
-                self.power_on.switch_on(&devices, action, out);
+
+                let would_boot = switched && action == FenceAction::Reboot;
+                if let Some(first) = devices.first().filter(|_| would_boot && !late.is_empty()) {
+                    out.push(FenceEffect::Off(*first));
+                    self.recheck = Some(Recheck { why, grants: late, devices, answers: 0 });
+                } else {
+                    self.power_on.switch_on(&devices, action, out);
+                }
             }
             Next::Failed => {
                 self.levels = None;

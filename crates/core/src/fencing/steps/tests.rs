@@ -140,6 +140,35 @@ fn a_power_cut_does_not_resolve_grants_that_become_known_later() {
 }
 
 #[test]
+fn a_node_stays_off_until_its_device_has_also_proved_that_for_later_grants() {
+    for device_answers in [true, false] {
+        let mut bench = Bench::new(1);
+        bench.action = FenceAction::Reboot;
+        bench.see(0, Some(request(FenceReason::Lost)), false, true);
+        let grants = BTreeSet::from([GateId(7), GateId(8)]);
+        let more = FenceRequest { grants, ..request(FenceReason::Lost) };
+        bench.see(100, Some(more.clone()), false, true);
+
+        assert_eq!(bench.device_finished(500, true), [down(500), FenceEffect::Off(DeviceIx(0))]);
+        assert_eq!(bench.see(20_000, Some(more), false, true), []);
+
+        bench.input.0 = None;
+        let switch_on = FenceEffect::On(DeviceIx(0));
+        if device_answers {
+            let proof = FenceEffect::Down {
+                proof: Proof::Found,
+                why: FenceReason::Lost,
+                took: Duration::ZERO,
+                grants: BTreeSet::from([GateId(8)]),
+            };
+            assert_eq!(bench.set_found_off(21_000), [proof, switch_on]);
+        } else {
+            assert_eq!(bench.device_finished(21_000, false), [switch_on]);
+        }
+    }
+}
+
+#[test]
 fn each_attempt_waits_for_a_turn_but_not_the_second_power_supply() {
     let mut bench = Bench::new(3);
     bench.devices[2].level = 2;
