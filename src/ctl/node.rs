@@ -209,10 +209,7 @@ async fn check_ports(
 ) -> Result<(), Failure> {
     let rules = firewall::advice(config, &token.name).await;
     if !common.json {
-        print(
-            format!("{rules}{}", doctor::leased_address_warning(config, &token.name).await)
-                .as_bytes(),
-        )?;
+        print(format!("{rules}{}", doctor::host_warnings(config, &token.name).await).as_bytes())?;
     }
 
     if welcome.is_port_closed && !rules.is_empty() {

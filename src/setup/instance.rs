@@ -218,16 +218,18 @@ fn stream() -> nix::Result<OwnedFd> {
     socket(AddressFamily::Unix, SockType::Stream, flags, None)
 }
 
+/// The process that listens to the abstract socket `name`.
+pub(crate) fn owner(name: &str) -> nix::Result<nix::sys::socket::UnixCredentials> {
+    let fd = stream()?;
+    connect(fd.as_raw_fd(), &UnixAddr::new_abstract(name.as_bytes())?)?;
+    getsockopt(&fd, PeerCredentials)
+}
+
 /// Whether the process that listens to the abstract socket `name` may be vipd: it runs as this user
 /// or as root, or it may change addresses.
 fn is_vipd(name: &str) -> bool {
-    let owner = || {
-        let fd = stream()?;
-        connect(fd.as_raw_fd(), &UnixAddr::new_abstract(name.as_bytes())?)?;
-        getsockopt(&fd, PeerCredentials)
-    };
     // Nobody listens: the process has just ended.
-    let Ok(owner) = owner() else { return false };
+    let Ok(owner) = owner(name) else { return false };
     owner.uid() == 0 || owner.uid() == geteuid().as_raw() || may_change_addresses(owner.pid())
 }
 

@@ -81,6 +81,7 @@ pub struct Draining {
     /// Whether the last drain ended with resets of another host's clients.
     pub resets: bool,
     pub local_use: LocalUse,
+    pub has_large_receive: bool,
 }
 
 /// What the proxy does when it is started.
@@ -295,6 +296,10 @@ impl Host {
             }
             Action::FindLocalClients(group, _) => {
                 return Some(Event::Drain(DrainEvent::LocalUse(group, self.drain.local_use)));
+            }
+            Action::FindLargeReceive(interface) => {
+                let answer = DrainEvent::LargeReceive(interface, self.drain.has_large_receive);
+                return Some(Event::Drain(answer));
             }
             Action::SaveVote { list, vote } => {
                 if !daemon.config().voters().map(|voter| voter.name).eq(&self.stored.numbers) {

@@ -89,6 +89,7 @@ fn describe(node: Option<&Node>, action: &Action) -> Option<String> {
         | Action::SendTestFrame(..)
         | Action::ListenForTestFrames
         | Action::FindLocalClients(..)
+        | Action::FindLargeReceive(_)
         | Action::CountConnections(_)
         | Action::AwaitClient(..) => {
             format!("{action:?}")

@@ -370,3 +370,52 @@ fn an_address_that_was_added_by_hand_to_a_host_without_vipd_is_reported() -> Res
     wait_event(&vipd1, "address-conflict", &cluster.hap2.mac(), 20 * SECOND)?;
     Ok(())
 }
+
+fn output(host: &Host, argv: &[&str]) -> Result<String> {
+    Ok(String::from_utf8_lossy(&host.run(argv)?.stdout).into_owned())
+}
+
+#[test]
+fn servers_are_reached_from_the_own_address_whatever_prefix_the_file_has() -> Result {
+    for prefix in [23, 25] {
+        let cluster = Cluster::new("other-prefix")?;
+        let group = Group::new(GROUP, 85).address(format!("{VIP}/{prefix}"));
+        let _daemons = cluster.start(&Config::pair(group), GROUP)?;
+        cluster.watch.wait_holders(ip(VIP), &["hap1"], 10 * SECOND)?;
+
+        let routes = output(&cluster.hap1, &["ip", "route"])?;
+        assert!(!routes.contains(VIP), "{routes}");
+    }
+    Ok(())
+}
+
+#[test]
+fn the_own_address_comes_first_again_after_the_interface_was_configured_anew() -> Result {
+    const OWN: &str = "192.168.34.132";
+    let cluster = Cluster::new("first-address")?;
+    let group = Group::postgres().interval(SECOND).addresses(["192.168.34.86/24"]);
+    let (vipd, _backup) = cluster.start(&Config::pair(group), GROUP)?;
+    let addresses = || -> Result<Vec<String>> {
+        let line = output(&cluster.hap1, &["ip", "-4", "-brief", "address", "show", "eth0"])?;
+        let mut all: Vec<_> = line.split_whitespace().skip(2).map(str::to_owned).collect();
+        // The order of the floating addresses does not matter.
+        all[1..].sort();
+        Ok(all)
+    };
+    let right = [format!("{OWN}/24"), format!("{VIP}/32"), "192.168.34.86/32".to_owned()];
+    wait_until("all addresses", 10 * SECOND, || Ok(addresses()? == right))
+        .inspect_err(|_| println!("{:?}", addresses()))?;
+
+    // The kernel deletes a route when its source has left the host, be it only for a moment.
+    cluster.hap1.ip(&format!(
+        "link set lo up\nroute add 10.9.0.0/16 dev lo src {VIP}\n\
+         addr del {OWN}/24 dev eth0\naddr add {OWN}/24 dev eth0\n"
+    ))?;
+    wait_until("the old order", 10 * SECOND, || Ok(addresses()? == right))
+        .inspect_err(|_| println!("{:?}", addresses()))?;
+
+    assert!(output(&cluster.hap1, &["ip", "route"])?.contains("10.9.0.0/16"));
+    assert_eq!(vipd.role(GROUP)?, "active");
+    assert!(!vipd.process.log().contains("restored"), "{}", vipd.process.log());
+    Ok(())
+}

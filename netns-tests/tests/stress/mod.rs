@@ -4,4 +4,5 @@ mod missing_resources;
 mod overload;
 mod resources;
 mod scale;
+mod sick_host;
 mod storm;

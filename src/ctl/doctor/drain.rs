@@ -1,19 +1,20 @@
 //! What on this host could spoil a drain.
 
-use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use vipd_core::node::event::drain::LONGEST_IN_SHUTDOWN;
 use vipd_formats::config::{Config, Graceful};
+use vipd_linux::net::cards;
 use vipd_linux::process::root::list::List;
 use vipd_linux::process::{program, shutdown_delay};
 use vipd_linux::system::image;
 
 use super::{Diagnosis, Verdict};
 
-/// How long logind and ethtool may take to answer.
+/// How long systemd may take to answer.
 const LIMIT: Duration = Duration::from_secs(5);
+/// Before this version of systemd, root's `reboot`, `poweroff` and `shutdown` do not ask logind.
+const REBOOT_ASKS_LOGIND_FROM: u32 = 251;
 const ORDER_UNITS: &str =
     "order such units as \"Reboot without cutting connections\" in operations.md shows";
 
@@ -28,11 +29,11 @@ pub(super) async fn run_tests(config: &Config, vipd_runs: bool) -> Vec<Diagnosis
     if vipd_runs && List::is_installed() && !image::is_inside() {
         let granted = tokio::time::timeout(LIMIT, shutdown_delay::granted()).await;
         results.push(shutdown(drain.min(LONGEST_IN_SHUTDOWN), granted.ok().flatten()));
+
+        let version = program::systemctl(&["--version"], LIMIT).await;
+        results.extend(bypassed_logind(&version.unwrap_or_default()));
     }
-    for interface in hyper_v_interfaces(Path::new("/sys/class/net")) {
-        let features = program::run(&["ethtool", "-k", &interface], LIMIT).await;
-        results.extend(joined_segments(&interface, &features.unwrap_or_default()));
-    }
+    results.extend(large_receive(config));
     results
 }
 
@@ -62,35 +63,45 @@ fn shutdown(drain: Duration, delay: Option<Duration>) -> Diagnosis {
     Diagnosis::new("shutdown", Verdict::Note, text).fix(fix)
 }
 
-fn hyper_v_interfaces(all: &Path) -> Vec<String> {
-    let mut names = Vec::new();
-    for interface in fs::read_dir(all).into_iter().flatten().flatten() {
-        let driver = fs::read_link(interface.path().join("device/driver"));
-        if driver.is_ok_and(|driver| driver.ends_with("hv_netvsc")) {
-            names.push(interface.file_name().to_string_lossy().into_owned());
-        }
-    }
-    names
-}
-
-/// Hyper-V's driver joins TCP segments into frames that are too large to be passed on.
-fn joined_segments(interface: &str, features: &str) -> Option<Diagnosis> {
-    if features.contains("large-receive-offload: off") {
+/// `version` is what `systemctl --version` has printed.
+fn bypassed_logind(version: &str) -> Option<Diagnosis> {
+    let number: u32 = version.split_whitespace().nth(1)?.parse().ok()?;
+    if number >= REBOOT_ASKS_LOGIND_FROM {
         return None;
     }
 
     let text = format!(
-        "{interface} is a Hyper-V card. While its large receive offload is on, uploads may stall \
-         during a drain"
+        "with systemd {number}, `reboot`, `poweroff` and `shutdown` bypass logind, so an application \
+         may stop while it still has clients. The tools of a hypervisor may run those, too"
     );
-    let fix = format!("run `ethtool -K {interface} lro off`, also at each boot");
-    Some(Diagnosis::new("drain", Verdict::Note, text).fix(fix))
+    let fix = format!("use `systemctl reboot` and `systemctl poweroff`, or {ORDER_UNITS}");
+    Some(Diagnosis::new("shutdown", Verdict::Note, text).fix(fix))
+}
+
+/// The cards of this host that keep the other hosts from draining.
+pub(super) fn large_receive(config: &Config) -> Vec<Diagnosis> {
+    let groups = config.groups.iter().filter(|group| config.graceful(group).seconds().is_some());
+    let addresses = groups.clone().flat_map(|group| &group.addresses);
+
+    let mut interfaces = cards::near(&addresses.clone().map(|one| one.ip).collect::<Vec<_>>());
+    interfaces.extend(groups.filter_map(|group| group.interface.clone()));
+    interfaces.extend(addresses.filter_map(|one| one.interface.clone()));
+
+    let diagnose = |card: String| {
+        let text = format!(
+            "{card} has large receive offload on, which would stall uploads during a drain. So a \
+             move to this host resets the open connections"
+        );
+        let fix = format!(
+            "run `ethtool -K {card} lro off` while this host is a backup, and also at each boot"
+        );
+        Diagnosis::new("drain", Verdict::Note, text).fix(fix)
+    };
+    interfaces.iter().flat_map(|name| cards::with_large_receive(name)).map(diagnose).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
-
     use super::*;
 
     #[test]
@@ -103,18 +114,9 @@ mod tests {
     }
 
     #[test]
-    fn only_a_hyper_v_card_that_may_join_segments_gets_a_hint() {
-        let all = std::env::temp_dir().join(format!("vipd-cards-{}", std::process::id()));
-        for (name, driver) in [("eth0", "hv_netvsc"), ("eth1", "virtio_net")] {
-            let device = all.join(name).join("device");
-            fs::create_dir_all(&device).unwrap();
-            symlink(format!("../../drivers/{driver}"), device.join("driver")).unwrap();
-        }
-        let found = hyper_v_interfaces(&all);
-        fs::remove_dir_all(&all).unwrap();
-
-        assert_eq!(found, ["eth0"]);
-        assert!(joined_segments("eth0", "large-receive-offload: on\n").is_some());
-        assert!(joined_segments("eth0", "large-receive-offload: off\n").is_none());
+    fn only_an_old_systemd_gets_a_hint_about_reboot() {
+        assert!(bypassed_logind("systemd 249 (249.11-0ubuntu3)\n+PAM").is_some());
+        assert!(bypassed_logind("systemd 252 (252.39-1~deb12u1)\n+PAM").is_none());
+        assert!(bypassed_logind("").is_none());
     }
 }

@@ -151,7 +151,22 @@ pub(super) fn run_tests(config: &Config, status: Option<&Status>) -> Vec<Diagnos
     results.extend(status.into_iter().flat_map(|status| problems(status, Timestamp::now())));
     // A vipd that does not run is reported with the command that also enables it.
     results.extend(status.and_then(|_| not_enabled()));
+    results.extend(status.and_then(|status| unlocked_memory(config, status)));
     results
+}
+
+/// A note if the kernel or a container has refused to keep vipd in memory.
+fn unlocked_memory(config: &Config, status: &Status) -> Option<Diagnosis> {
+    let pid = instance::owner(&instance::name((&config.cluster, &status.node))).ok()?.pid();
+    let about = file::read_text(Path::new(&format!("/proc/{pid}/status")), file::STATE).ok()?;
+    let locked = about.lines().find_map(|line| line.strip_prefix("VmLck:"))?;
+    if locked.trim() != "0 kB" {
+        return None;
+    }
+
+    let text = "vipd may not lock its memory. It serves, but may stall if the disk hangs or memory is short";
+    let fix = "give it CAP_IPC_LOCK, as the unit of the package does";
+    Some(Diagnosis::new("memory", Verdict::Note, text.to_owned()).fix(fix.to_owned()))
 }
 
 /// A warning if the own address of the host `name` has a lifetime, as one from DHCP does.

@@ -179,14 +179,15 @@ fn witness(config: &Config) -> Vec<Diagnosis> {
     [Diagnosis::good("witness", text)].into_iter().chain(key).collect()
 }
 
-/// The paragraph of `init` and `join` for a host whose own address may change. Otherwise it is empty.
-pub(super) async fn leased_address_warning(config: &Config, name: &str) -> String {
-    match host::leased_address(config, name).await {
-        Some(Diagnosis { text, fix: Some(fix), .. }) => {
-            format!("warning: {text}. To prevent that, {fix}.\n\n")
-        }
-        Some(_) | None => String::new(),
-    }
+/// The paragraphs of `init` and `join` for a host whose own address may change, or whose card prevents drains.
+pub(super) async fn host_warnings(config: &Config, name: &str) -> String {
+    let mut all = drain::large_receive(config);
+    all.extend(host::leased_address(config, name).await);
+
+    let paragraph = |Diagnosis { text, fix, .. }| {
+        Some(format!("warning: {text}. To prevent that, {}.\n\n", fix?))
+    };
+    all.into_iter().filter_map(paragraph).collect()
 }
 
 /// A note if an outage would reach nobody.

@@ -137,7 +137,7 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
         writeln!(out, "wrote {name} and {key}\n")
     };
     print(format!("{out}{}\n{remarks}", watch.report).as_bytes())?;
-    print(runtime.block_on(super::doctor::leased_address_warning(&parsed, &hosts.me)).as_bytes())?;
+    print(runtime.block_on(super::doctor::host_warnings(&parsed, &hosts.me)).as_bytes())?;
     print(runtime.block_on(firewall::advice(&parsed, &hosts.me)).as_bytes())?;
 
     let steps = if args.start {

@@ -16,7 +16,7 @@ const WAITING: usize = 1024;
 pub(crate) enum ClientEvent {
     /// What has become of addresses on this host, in this order.
     AddressesChanged(Vec<(IpAddr, Change)>),
-    /// The kernel has reset these connections to these addresses.
+    /// These connections to these addresses are being closed.
     ConnectionsReset(Vec<IpAddr>, Vec<Connection>),
     /// A list of connections from a peer.
     PeerConnections { from: VoterIx, run: Incarnation, bytes: Vec<u8> },
@@ -98,12 +98,8 @@ impl ClientEvents {
         }
     }
 
-    /// The kernel has reset the connections to `addresses`; `clients` is empty if it could not list
-    /// them.
-    pub(crate) fn connections_reset(&mut self, addresses: Vec<IpAddr>, clients: Vec<Connection>) {
-        for ip in &addresses {
-            self.address_released(*ip);
-        }
+    /// These clients were connected to `addresses` when this host gave them up.
+    pub(crate) fn last_clients(&mut self, addresses: Vec<IpAddr>, clients: Vec<Connection>) {
         self.flush();
         if !clients.is_empty() {
             // If the queue is full, the last list from before is used.

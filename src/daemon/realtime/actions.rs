@@ -136,7 +136,7 @@ impl Shell {
 
     /// Ends a daemon that has stopped, once the other hosts know its last clients.
     pub(super) fn finish_stop(&mut self, node: &Node) {
-        if self.last_lists.take_request() {
+        if self.last_lists.take_request(self.now) {
             self.client_events.send(ClientEvent::Stopped);
         }
         if self.last_lists.may_exit(self.now) {
@@ -193,6 +193,10 @@ impl Shell {
     fn ask_kernel(&mut self, now: Instant, task: Task, node: &mut Node, scratch: &mut Scratch) {
         if let Task::DelAddress { spec, .. } = &task {
             self.client_events.address_released(spec.ip);
+        } else if let Task::Disconnect { addresses, .. } = &task {
+            for ip in addresses {
+                self.client_events.address_released(*ip);
+            }
         }
         if self.worker.run(task.clone()).is_err() {
             fail(now, &Action::Kernel(task), node, scratch);

@@ -22,7 +22,6 @@ use vipd_linux::net::client_probe::Answers;
 use vipd_linux::net::netlink::{self, Monitor};
 use vipd_linux::net::packet::Announcer;
 use vipd_linux::net::port::{Buffers, Filters, Port, Received, Source};
-use vipd_linux::net::sockdiag::Ended;
 use vipd_linux::net::worker::{Completion, Gatekeeper, Setup, Worker};
 use vipd_linux::state::name_list::NameList;
 use vipd_linux::state::vote_store::VoteStore;
@@ -165,7 +164,7 @@ impl Shell {
             completions: answers,
         })?;
         let (events, kernel) = wake::mailbox(KERNEL_EVENTS)?;
-        let router = RoutingHandle::spawn(start.leftovers.clone(), PRIORITY - 1, events.clone())?;
+        let router = RoutingHandle::spawn(start.leftovers.clone(), events.clone())?;
         let report = outbox.note_sender();
         netlink::watch(Monitor::open()?, Some(PRIORITY - 1), events, move |trouble| {
             report(Note::new(clock::now(), message::Host::Netlink(&trouble)));
@@ -433,14 +432,12 @@ impl Shell {
                 }
                 (Task::OpenPort(spec), Err(why))
             }
-            Completion::Disconnected(group, addresses, ended) => {
-                let (ended, clients) = match ended {
-                    Ok(Ended { count, clients }) => (Ok(count), clients),
-                    Err(why) => (Err(why), Vec::new()),
-                };
+            Completion::Listed(addresses, clients) => {
+                return self.client_events.last_clients(addresses, clients);
+            }
+            Completion::Closed(group, count) => {
                 self.last_lists.closing = self.last_lists.closing.saturating_sub(1);
-                self.client_events.connections_reset(addresses, clients);
-                return self.report_closed(now, node.group_name(group), &ended);
+                return self.report_closed(now, node.group_name(group), &count);
             }
             Completion::Gate(status) => {
                 let ready = status.as_ref().map(|_| ()).map_err(Clone::clone);

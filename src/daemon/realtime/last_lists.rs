@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use vipd_formats::types::Instant;
 
-/// How long a stop waits for that at most.
-const LIMIT: Duration = Duration::from_secs(2);
+/// How long a stop waits at most until the connections are closed, and then until their list is sent.
+const CLOSE_LIMIT: Duration = Duration::from_secs(10);
+const SEND_LIMIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(super) struct LastLists {
@@ -31,13 +32,13 @@ enum Phase {
 impl LastLists {
     /// The core has stopped.
     pub(super) fn begin(&mut self, now: Instant) {
-        self.phase = Phase::Closing { until: now + LIMIT };
+        self.phase = Phase::Closing { until: now + CLOSE_LIMIT };
     }
 
     /// Whether the lists are complete, and must be sent now. Returns that once.
-    pub(super) fn take_request(&mut self) -> bool {
-        let (Phase::Closing { until }, 0) = (self.phase, self.closing) else { return false };
-        self.phase = Phase::Sending { until };
+    pub(super) fn take_request(&mut self, now: Instant) -> bool {
+        let (Phase::Closing { .. }, 0) = (self.phase, self.closing) else { return false };
+        self.phase = Phase::Sending { until: now + SEND_LIMIT };
         true
     }
 

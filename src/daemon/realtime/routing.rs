@@ -1,5 +1,5 @@
 //! Keeps the routes and rules that belong to the addresses. This has a thread of its own, because
-//! the kernel may need a while to list many routes.
+//! the kernel may need seconds to list many routes. For that reason it has no real-time priority.
 
 use std::io;
 use std::os::fd::AsFd as _;
@@ -12,9 +12,10 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use vipd_core::addresses::routes::Reconciler;
 use vipd_core::node::event::routing::{Change, Report, Wanted};
 use vipd_core::node::event::{Event, Failure};
+use vipd_formats::types::Instant;
 use vipd_linux::net::netlink::{Changes, Reason, Routing};
 use vipd_linux::state::durable;
-use vipd_linux::system::{clock, realtime, wake};
+use vipd_linux::system::{clock, wake};
 
 /// How often the core may change what it wants while the thread waits for the kernel.
 const QUEUE: usize = 64;
@@ -26,6 +27,8 @@ const LAST: Duration = Duration::from_secs(3);
 const AGAIN: Duration = Duration::from_secs(1);
 /// How often the kernel is asked in a row: after changes, a further list confirms them.
 const ROUNDS: usize = 4;
+/// While other programs keep changing routes, the thread rests this many times as long as it has worked.
+const REST: u32 = 4;
 
 #[derive(Debug, PartialEq, Eq)]
 enum Order {
@@ -47,11 +50,7 @@ impl RoutingHandle {
     ///
     /// # Errors
     /// No thread or netlink socket is left.
-    pub(crate) fn spawn(
-        file: PathBuf,
-        priority: i32,
-        events: wake::Sender<Event<'static>>,
-    ) -> io::Result<Self> {
+    pub(crate) fn spawn(file: PathBuf, events: wake::Sender<Event<'static>>) -> io::Result<Self> {
         let (queue, orders) = wake::mailbox(QUEUE)?;
         let (end, ended) = mpsc::channel();
         let shift = RoutingThread {
@@ -59,6 +58,7 @@ impl RoutingHandle {
             kernel: Routing::open()?,
             changes: None,
             news: Reason::None,
+            rested_at: Instant::BOOT,
             orders,
             events,
             file,
@@ -68,8 +68,6 @@ impl RoutingHandle {
         };
         let builder = thread::Builder::new().name("vipd-routing".into()).stack_size(256 * 1024);
         builder.spawn(move || {
-            // Another thread reports if this is refused.
-            let _ = realtime::enter(priority);
             shift.work();
             let _ = end.send(());
         })?;
@@ -110,6 +108,8 @@ struct RoutingThread {
     changes: Option<Changes>,
     /// What `changes` has reported and [`Self::work`] has not yet acted on.
     news: Reason,
+    /// Before this time, only an order is a reason to work.
+    rested_at: Instant,
     orders: wake::Receiver<Order>,
     events: wake::Sender<Event<'static>>,
     file: PathBuf,
@@ -143,6 +143,9 @@ impl RoutingThread {
             if look || self.reconciler.deadline().is_some_and(|at| now >= at) {
                 self.make_changes(reason == Reason::Lost || self.list_failed);
                 self.send_report();
+
+                let ended = clock::now();
+                self.rested_at = ended + ended.since(now).min(LIMIT) * REST;
             }
         }
         if self.reconciler.is_clean() && !self.list_failed {
@@ -232,7 +235,10 @@ impl RoutingThread {
 
     /// Waits for an order, for a change in the kernel, or for the next attempt.
     fn wait(&self) {
-        if self.news > Reason::None {
+        let orders = || PollFd::new(self.orders.as_fd(), PollFlags::POLLIN);
+        let rest = PollTimeout::try_from(self.rested_at.since(clock::now()));
+        let has_order = poll(&mut [orders()], rest.unwrap_or(PollTimeout::ZERO)) == Ok(1);
+        if has_order || self.news > Reason::None {
             return;
         }
 
@@ -244,7 +250,7 @@ impl RoutingThread {
             let ms = left.as_millis() + 1;
             PollTimeout::try_from(i32::try_from(ms).unwrap_or(i32::MAX)).unwrap_or(PollTimeout::MAX)
         });
-        let mut fds = vec![PollFd::new(self.orders.as_fd(), PollFlags::POLLIN)];
+        let mut fds = vec![orders()];
         fds.extend(self.changes.iter().map(|c| PollFd::new(c.as_fd(), PollFlags::POLLIN)));
         // The loop checks everything, also after an interrupted wait.
         let _ = poll(&mut fds, left);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tokio::task::spawn_blocking;
 use vipd_core::monitoring::message;
 use vipd_core::monitoring::status::Note;
 use vipd_linux::system::clock;
@@ -15,7 +16,8 @@ pub(crate) async fn watch(leased: impl Fn() -> bool, report: impl Fn(Note)) {
     let mut before: Option<Reading> = None;
     let mut source_reported = false;
     loop {
-        let reading = leased().then(timekeeping::read);
+        // The driver of the hardware clock may wait for a bus or for the firmware.
+        let reading = if leased() { spawn_blocking(timekeeping::read).await.ok() } else { None };
         if reading.is_some() && !std::mem::replace(&mut source_reported, true) {
             report_source(&report);
         }

@@ -61,7 +61,7 @@ struct State {
     /// When this host last took an address over.
     taken_at: Instant,
     table: ConnectionTable,
-    /// Those of the table that end in a container.
+    /// Those of the table that NAT hands on.
     published: Vec<Connection>,
     peer_tables: PeerTables,
     resets: ResetQueue,
@@ -226,9 +226,14 @@ fn ask(addresses: BTreeSet<IpAddr>) -> Listing {
             if list.is_empty() {
                 return Ok(Found::default());
             }
-            let sockets = sockdiag::connections(&list, LIMIT)?;
+            let mut sockets = sockdiag::connections(&list, LIMIT)?;
+
             // A kernel that cannot list its tracked connections still has a use for the sockets.
-            Ok(Found { sockets, published: published::connections(&list).unwrap_or_default() })
+            let translated = published::connections(&list).unwrap_or_default();
+            let inner: BTreeSet<_> =
+                translated.iter().map(|one| (one.target, one.connection.remote())).collect();
+            sockets.retain(|socket| !inner.contains(&(socket.local(), socket.remote())));
+            Ok(Found { sockets, published: translated.iter().map(|one| one.connection).collect() })
         });
         (addresses, took, found)
     })

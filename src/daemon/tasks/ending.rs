@@ -15,13 +15,15 @@ use crate::daemon::mailbox::messages::Input;
 use crate::daemon::state::files::NodeFiles;
 use crate::setup::load::load;
 use crate::setup::startup::{SignalRequest, Signals};
+use crate::setup::waiting::{RELOAD, blocking};
 
 use super::host_shutdown::HostShutdown;
 use super::reload::Reloader;
 use super::shared::Shared;
 
-/// How long a stop may be put off to reset clients.
-const RESET_LIMIT: Duration = Duration::from_millis(250);
+/// How long a stop may be put off to find the groups without a successor, and to reset their clients.
+const STATUS_LIMIT: Duration = Duration::from_millis(250);
+const RESET_LIMIT: Duration = Duration::from_secs(5);
 
 /// It never ends.
 pub(crate) async fn handle_signals(
@@ -34,13 +36,13 @@ pub(crate) async fn handle_signals(
         match signals.next().await {
             // The core thread keeps its leases while systemd is asked.
             SignalRequest::Stop("SIGTERM") if systemd_job::is_restart().await => {
-                leave(&shared, &files, "a restart");
+                leave(&shared, &files, "a restart").await;
             }
             SignalRequest::Stop(signal) => {
                 reset_clients_without_successor(&shared).await;
                 stop(&shared.inbox, signal);
             }
-            SignalRequest::Leave(signal) => leave(&shared, &files, signal),
+            SignalRequest::Leave(signal) => leave(&shared, &files, signal).await,
             SignalRequest::Reload => {
                 // Do not wait here: the disk may not answer. The log shows the outcome.
                 let reloader = Arc::clone(&reloader);
@@ -81,7 +83,7 @@ pub(crate) async fn stop_before_host(
 /// The next holder resets the clients of this one. If there is none, this host must do it while its
 /// gate is still open.
 async fn reset_clients_without_successor(shared: &Shared) {
-    let Ok(Ok(status)) = tokio::time::timeout(RESET_LIMIT, shared.inbox.status()).await else {
+    let Ok(Ok(status)) = tokio::time::timeout(STATUS_LIMIT, shared.inbox.status()).await else {
         return;
     };
     let unserved = groups_left_unserved(&status, &About::standby(&status.node));
@@ -98,8 +100,8 @@ async fn reset_clients_without_successor(shared: &Shared) {
 }
 
 /// Ends so that the next run can continue. It must start before the lease runs out.
-fn leave(shared: &Shared, files: &NodeFiles, why: &str) {
-    if let Some(trouble) = start_problem(shared, files) {
+async fn leave(shared: &Shared, files: &NodeFiles, why: &str) {
+    if let Some(trouble) = start_problem(shared, files).await {
         tracing::warn!(
             "vipd gives up its addresses instead of keeping them during the restart, because \
              it could not continue afterwards: {trouble}. Another host takes over if it can. \
@@ -117,17 +119,19 @@ fn leave(shared: &Shared, files: &NodeFiles, why: &str) {
 }
 
 /// Why the next run would not start, or not keep the watchdog alive that this run leaves armed.
-fn start_problem(shared: &Shared, files: &NodeFiles) -> Option<String> {
+async fn start_problem(shared: &Shared, files: &NodeFiles) -> Option<String> {
     if files.membership.is_disk_hung() {
         return Some("the disk does not answer".to_owned());
     }
     let armed = shared.config().watchdog.clone().map(|watchdog| watchdog.device);
-    match load(&shared.options) {
-        Ok(next) => {
+    let options = shared.options.clone();
+    match blocking(RELOAD, move || load(&options)).await {
+        Ok(Ok(next)) => {
             let next = next.config.watchdog.as_ref().map(|watchdog| &watchdog.device);
             (armed.is_some() && armed.as_ref() != next)
                 .then(|| "the configuration names another watchdog, or none".to_owned())
         }
+        Ok(Err(error)) => Some(error.to_string()),
         Err(error) => Some(error.to_string()),
     }
 }

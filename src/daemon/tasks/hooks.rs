@@ -375,7 +375,7 @@ impl Shared {
             let address = event.note.group.as_ref().and_then(|group| all.states.address(group));
             (all.cluster.clone(), all.me, all.calls, address.map(|ip| ip.to_string()))
         };
-        let local = at.to_zoned(jiff::tz::TimeZone::system());
+        let local = at.to_zoned(vipd_linux::system::time_zone::get());
         let context = CallContext {
             cluster: &cluster,
             node: &self.node,

@@ -108,10 +108,7 @@ async fn gets_client(address: SocketAddr) -> io::Result<bool> {
 }
 
 /// Sends the core what `read` finds. If that fails, the core asks again.
-pub(super) fn tell(
-    inbox: &Inbox,
-    read: impl FnOnce() -> io::Result<Event<'static>> + Send + 'static,
-) {
+fn tell(inbox: &Inbox, read: impl FnOnce() -> io::Result<Event<'static>> + Send + 'static) {
     let inbox = inbox.clone();
     spawn_blocking(move || {
         if let Ok(event) = read() {

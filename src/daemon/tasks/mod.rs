@@ -3,6 +3,7 @@
 pub(crate) mod checks;
 pub(crate) mod clocks;
 pub(crate) mod connections;
+mod drain_lookups;
 pub(crate) mod drains;
 pub(crate) mod ending;
 pub(crate) mod events;

@@ -13,7 +13,7 @@ use vipd_core::monitoring::status::{Condition, Status};
 use vipd_formats::config::{self, Config};
 use vipd_formats::types::Instant;
 use vipd_linux::lock;
-use vipd_linux::system::{clock, notify};
+use vipd_linux::system::{clock, notify, time_zone};
 
 use crate::api::web::Listen;
 use crate::api::{ReloadError, ReloadReport};
@@ -141,6 +141,7 @@ impl Reloader {
                  serve until all have this file. Reload the others now"
             );
         }
+        time_zone::load();
         self.files.instance.store_addresses(&config);
         let vote_file = self.files.votes.get().filter(|_| config.has_channel());
         let vote_store = vote_file.and_then(|file| file.renew(&config));

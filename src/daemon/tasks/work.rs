@@ -21,12 +21,13 @@ use crate::daemon::mailbox::messages::Output;
 use crate::daemon::state::files::NodeFiles;
 
 use super::checks::Checks;
+use super::drain_lookups::{DrainLookups, Lookup};
 use super::fencing::Fencing;
 use super::lookups::{await_client, list_neighbours, list_ports};
 use super::monitoring::Monitoring;
 use super::reach::Reach;
 use super::shared::Shared;
-use super::{drains, stale_sessions, watchdog};
+use super::{stale_sessions, watchdog};
 
 /// Reports of proxies that may wait.
 const PROXY_EVENTS: usize = 256;
@@ -56,6 +57,7 @@ impl Work {
         let (reports, proxy_events) = mpsc::channel(PROXY_EVENTS);
         let mut proxies = Supervisor::new(reports);
         let mut reach = Reach::default();
+        let drains = DrainLookups::start(self.shared.inbox.clone());
         let mut forwarding = JoinSet::new();
         forwarding.spawn(forward_proxy_events(self.shared.inbox.clone(), proxy_events));
         let (events, mut is_clean) = (&self.shared.events, true);
@@ -92,7 +94,7 @@ impl Work {
                     tokio::join!(proxies.shutdown(), events.hooks.end(), reach.end(), last_words);
                     return if is_clean { End::Clean } else { End::Failed };
                 }
-                Output::Work(action, config) => self.begin(action, &config, &mut reach),
+                Output::Work(action, config) => self.begin(action, &config, &mut reach, &drains),
             }
         }
         // The core thread has panicked.
@@ -100,7 +102,7 @@ impl Work {
     }
 
     /// Begins the work for an action, whose numbers refer to `config`.
-    fn begin(&self, action: Action, config: &Config, reach: &mut Reach) {
+    fn begin(&self, action: Action, config: &Config, reach: &mut Reach, drains: &DrainLookups) {
         let (files, inbox) = (&self.files, &self.shared.inbox);
         match action {
             Action::Fence { run, node, device, power, check_gateway } => {
@@ -114,11 +116,12 @@ impl Work {
             Action::EndSessions { of } => stale_sessions::begin(&self.shared, config, of),
             Action::ListNeighbours(index) => list_neighbours(index, inbox),
             Action::ListPorts => list_ports(inbox),
-            Action::CountConnections(request) => drains::count_connections(request, inbox),
-            Action::ListenForTestFrames => drains::listen_for_test_frames(inbox),
+            Action::CountConnections(request) => drains.ask(Lookup::Count(request)),
+            Action::ListenForTestFrames => drains.listen_for_test_frames(),
             Action::FindLocalClients(group, addresses) => {
-                drains::find_local_clients(group, addresses, inbox);
+                drains.ask(Lookup::LocalClients(group, addresses));
             }
+            Action::FindLargeReceive(interface) => drains.ask(Lookup::LargeReceive(interface)),
             Action::AwaitClient(group, address) => await_client(group, address, inbox),
             Action::SaveRecord { .. } | Action::SaveLoan(_) => files.membership.save(action, inbox),
             Action::SaveDecisions(all) => drop(files.decisions.save(all)),

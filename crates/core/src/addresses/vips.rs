@@ -51,6 +51,7 @@ const WAIT_FOR_ROOM: Duration = Duration::from_millis(50);
 const REPEATED: Duration = Duration::from_secs(2);
 
 /// A virtual address on this host.
+#[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 #[derive(Debug)]
 pub(crate) struct Slot {
     /// The address to add. Interface 0 means that the interface does not exist yet.
@@ -66,6 +67,8 @@ pub(crate) struct Slot {
     /// The prefix length with which it was added. If the host's own address leaves the subnet, a /32
     /// is added again with the real one: the host would otherwise have no route to the clients.
     added_length: u8,
+    /// It may stand before an address of the host itself. Adding it again puts it behind that.
+    may_be_first: bool,
     retry_at: Option<Instant>,
     echo: Echo,
     window: Instant,
@@ -106,6 +109,7 @@ impl Slot {
     pub(crate) fn new(spec: AddressSpec, advertise: bool) -> Self {
         Self {
             added_length: spec.length(),
+            may_be_first: false,
             spec,
             advertise,
             retired: false,
@@ -134,6 +138,7 @@ impl Slot {
         match (want && !self.retired, self.have) {
             (true, false) => Some(Op::Add),
             (true, true) if self.added_length > self.spec.length() => Some(Op::Add),
+            (true, true) if self.may_be_first => Some(Op::Add),
             (false, true) => Some(Op::Del),
             (true, true) | (false, false) => None,
         }
@@ -396,6 +401,17 @@ impl Addresses {
         found
     }
 
+    /// The host has got an IPv4 address of its own on this interface, which the kernel lists last.
+    pub(crate) fn make_way(&mut self, index: IfIndex) {
+        for (ix, slot) in AddressIx::all().zip(&mut self.slots) {
+            let is_there = slot.have || slot.pending == Some(Op::Add);
+            if is_there && slot.spec.index == index && slot.spec.ip.is_ipv4() {
+                slot.may_be_first = true;
+                self.queue.push_back(ix);
+            }
+        }
+    }
+
     fn queue_all(&mut self) {
         self.queue.clear();
         self.queue.extend(AddressIx::all().take(self.slots.len()));
@@ -416,6 +432,7 @@ impl Addresses {
             let Some(op) = slot.next(self.want, now) else { continue };
             slot.set_pending(Some(op), &mut self.counts);
             slot.retry_at = None;
+            slot.may_be_first = false;
             *allowance -= 1;
             let spec = slot.spec.clone();
             out.push(Action::Kernel(match op {
@@ -447,6 +464,8 @@ impl Addresses {
                 slot.set_have(!*want || slot.retired, counts);
             }
             (Op::Add, Ok(())) => {
+                // It is now there twice, and the copy with the shorter prefix has to go.
+                slot.may_be_first |= slot.have && slot.added_length < spec.length();
                 slot.added_length = spec.length();
                 slot.set_have(true, counts);
                 slot.recover(now, counts);

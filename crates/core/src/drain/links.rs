@@ -1,6 +1,6 @@
 //! The interfaces on which the frames of a drain get from the new holder to the old host.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use vipd_formats::config::Net;
@@ -106,9 +106,8 @@ impl GroupLink {
     fn new(host: &Host, index: IfIndex) -> Option<Self> {
         let link = host.links.get(index).filter(|link| link.has_arp && link.is_ethernet())?;
         // On old kernels, an address that vipd has added cannot be told by its mark.
-        let configured = host.config().groups.iter().flat_map(|group| &group.addresses);
-        let configured: BTreeSet<_> = configured.map(|address| address.ip).collect();
-        let own = host.links.on(index).filter(|a| !a.ours && !configured.contains(&a.ip));
+        let configured = || host.config().groups.iter().flat_map(|group| &group.addresses);
+        let own = host.links.on(index).filter(|a| !a.ours && configured().all(|c| c.ip != a.ip));
         Some(Self { index, mac: link.mac, own: own.copied().collect(), addresses: Vec::new() })
     }
 }

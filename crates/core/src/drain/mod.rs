@@ -13,10 +13,12 @@
 //! | `old_host` | the phases of a drain, and when it ends |
 //! | `successor` | what all other nodes do |
 //! | `links` | whether and how frames can get from one host to the other |
+//! | `offloads` | whether the network card of a successor would damage them |
 
 mod automatic;
 pub(crate) mod departure;
 mod links;
+mod offloads;
 mod old_host;
 mod preparation;
 mod successor;
@@ -45,6 +47,7 @@ use crate::node::host::Host;
 use crate::node::stop::Lifecycle;
 
 use crate::connections::stale_sessions::StaleSessions;
+use offloads::Offloads;
 use old_host::Progress;
 use preparation::{PREPARE_LIMIT, Preparation};
 use successor::GivenUp;
@@ -65,6 +68,7 @@ pub(crate) struct Drains {
     listens_until: Instant,
     /// When this host began to shut down.
     shutdown_at: Option<Instant>,
+    offloads: Offloads,
 }
 
 #[derive(Debug)]
@@ -131,6 +135,10 @@ impl Drains {
                     own.preparation.record_frame(token);
                 }
             }
+            DrainEvent::LargeReceive(interface, is_on) => {
+                self.offloads.record(step.now, interface, is_on);
+            }
+            DrainEvent::Several(all) => all.into_iter().for_each(|one| self.on_event(one, step)),
         }
     }
 
@@ -401,7 +409,7 @@ impl Drain {
 }
 
 fn group_of<'a>(host: &'a Host, entry: &DrainEntry) -> Option<&'a Group> {
-    host.groups().values().find(|g| !g.is_retired() && name_hash(&g.config.name) == entry.group)
+    host.groups().values().find(|g| g.name_hash == entry.group && !g.is_retired())
 }
 
 fn send(to: VoterIx, entry: DrainEntry) -> Action {

@@ -96,7 +96,9 @@ impl Drain {
     }
 
     fn own_obstacle(&self, step: &Step<'_>) -> Option<Obstacle> {
-        if let Err(why) = GroupLinks::of(self.group, step) {
+        // This looks at all addresses of the host, which is too much for each step and each group.
+        let is_due = self.due.is_some_and(|at| step.now >= at);
+        if is_due && let Err(why) = GroupLinks::of(self.group, step) {
             return Some(why);
         }
         if !self.details.is_automatic {

@@ -18,6 +18,7 @@ use crate::node::event::drain::DrainAddress;
 use crate::node::group::Group;
 
 use super::links::{GroupLinks, token};
+use super::offloads::LargeReceive;
 use super::{Drain, Drains, INTERVAL, Step, group_of};
 
 /// The port of the test frames if no check names one.
@@ -45,6 +46,12 @@ impl Drains {
     ) {
         let Some(group) = group_of(step.host, entry) else { return };
         let new = Drain::new(step.now, step.host, group, entry.id, from);
+        let large_receive = if state.phase == DrainPhase::Preparing {
+            self.offloads.of(step.now, group, step.out)
+        } else {
+            LargeReceive::Off
+        };
+
         let drain = match self.latest.get_mut(&group.id) {
             Some(known) if !known.gives_way_to(step.now, &new, &state) => return,
             Some(known) if known.id == new.id => known,
@@ -65,7 +72,11 @@ impl Drains {
             drain.close_gate(state.phase != DrainPhase::Finished, step);
         } else if state.phase == DrainPhase::Preparing && !is_same_file {
             drain.send(from, DrainContent::Refusal(Obstacle::OtherFile), step);
-        } else if let Some(answer) = drain.grant(step) {
+        } else if large_receive == LargeReceive::On {
+            drain.send(from, DrainContent::Refusal(Obstacle::LargeReceive), step);
+        } else if large_receive == LargeReceive::Off
+            && let Some(answer) = drain.grant(step)
+        {
             drain.send(from, answer, step);
         }
     }

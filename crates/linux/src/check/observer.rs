@@ -1,12 +1,13 @@
 //! Takes the looks at a proxy that [`Progress`] judges.
 
 use std::io;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use vipd_core::health::progress::{Design, Listener, Look, Progress, Watched};
 use vipd_formats::config::{Product, lint};
 
-use crate::net::sockdiag;
+use crate::net::{local, sockdiag};
 use crate::system::cgroup::Cgroup;
 use crate::system::reason::reason;
 use crate::system::{clock, file};
@@ -43,16 +44,30 @@ impl Observer {
         Self { watched, progress: Progress::default(), task: BlockingTask::IDLE }
     }
 
-    /// Looks at the proxy, which should listen on `port`.
-    pub(super) async fn look(&mut self, port: Option<u16>, depth: Depth) -> Result<Seen, String> {
+    /// Looks at the proxy, which should listen on `port`. That fails if `ip` is of another machine.
+    pub(super) async fn look(
+        &mut self,
+        ip: Option<IpAddr>,
+        port: Option<u16>,
+        depth: Depth,
+    ) -> Result<Seen, String> {
         let watched = self.watched.clone();
-        let work = self.task.run(move || look(&watched, port, depth));
+        let work = self.task.run(move || look(&watched, ip, port, depth));
         let seen = Limit::after(LOOK_LIMIT).run(work, "the kernel does not answer").await??;
         seen.map_err(|error| format!("the kernel does not list its sockets: {}", reason(&error)))
     }
 }
 
-fn look(watched: &Watched, port: Option<u16>, depth: Depth) -> io::Result<Seen> {
+fn look(
+    watched: &Watched,
+    ip: Option<IpAddr>,
+    port: Option<u16>,
+    depth: Depth,
+) -> io::Result<Seen> {
+    if !ip.is_none_or(local::is_here) {
+        return Err(io::ErrorKind::AddrNotAvailable.into());
+    }
+
     let all = sockdiag::proxy::listeners()?;
     let has_port = |listener: &Listener| Some(listener.address.port()) == port;
 

@@ -96,7 +96,7 @@ impl Kind for ProgressCheck {
 
         let is_suspicious = self.observer.progress.is_suspicious();
         let depth = if is_suspicious { Depth::IfClientsWait } else { Depth::Never };
-        let seen = self.observer.look(self.what.port, depth).await;
+        let seen = self.observer.look(None, self.what.port, depth).await;
         let Seen { look, obstacle, lacks_port } = seen.map_err(|why| unseen(&why))?;
         let finding = self.observer.progress.judge(&look, self.observer.watched.times);
 

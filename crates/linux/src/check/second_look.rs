@@ -6,8 +6,6 @@ use std::time::Duration;
 use vipd_core::health::progress::{Clues, Finding, Grace, Progress, Side, Sign, Watched};
 use vipd_formats::config::{Check, Effect, Probe, Product};
 
-use crate::net::local::is_here;
-
 use super::observer::{Depth, Observer, Seen};
 use super::{DynKind, Kind, Limit, ProbeError, ProbeResult};
 
@@ -76,15 +74,13 @@ impl SecondLook {
 
     /// Looks at the program that got the request, if it runs on this host.
     async fn look(&mut self, depth: Depth) -> Option<Seen> {
-        let is_local = match self.config.what.target() {
-            Some(to) => is_here(to.ip()),
-            None => self.observer.watched.product() == Product::Haproxy,
-        };
-        if !is_local {
+        let target = self.config.what.target();
+        if target.is_none() && self.observer.watched.product() != Product::Haproxy {
             return None;
         }
 
-        let mut seen = self.observer.look(self.port(), depth).await.ok()?;
+        let mut seen =
+            self.observer.look(target.map(|to| to.ip()), self.port(), depth).await.ok()?;
         seen.look.is_unanswered = matches!(self.config.what, Probe::Dns(_) | Probe::Haproxy { .. });
         Some(seen)
     }

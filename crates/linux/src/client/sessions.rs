@@ -114,8 +114,9 @@ async fn connect(server: SocketAddr, with: &Sessions) -> Result<Client, Failed> 
         .dbname(&with.database)
         .application_name("vipd")
         .ssl_mode(SslMode::Disable);
-    if let Some(path) = &with.password_file {
-        config.password(passwords::read_file(path).map_err(permanent)?.as_bytes());
+    if let Some(path) = with.password_file.clone() {
+        let read = tokio::task::spawn_blocking(move || passwords::read_file(&path)).await;
+        config.password(read.map_err(io::Error::from)?.map_err(permanent)?.as_bytes());
     }
     let stream = TcpStream::connect(server).await?;
     stream.set_nodelay(true)?;

@@ -63,7 +63,7 @@ pub struct Redirected {
     /// As its client sees it.
     pub connection: Connection,
     /// Where it really ends.
-    pub target: IpAddr,
+    pub target: SocketAddr,
 }
 
 /// The open TCP connections to `addresses` that NAT hands on, for example to a container.
@@ -95,18 +95,43 @@ pub fn read_redirected(payload: &[u8]) -> Option<Redirected> {
     if !is_open || be32(attribute(all, CTA_STATUS)?)? & REDIRECTED == 0 {
         return None;
     }
-    let tuple = attribute(all, CTA_TUPLE_ORIG)?;
-    // The source comes first.
-    let mut ips = attributes(attribute(tuple, CTA_TUPLE_IP)?).filter_map(|(_, ip)| ip_value(ip));
-    let mut end = |port: u16| {
-        let port = attribute(attribute(tuple, CTA_TUPLE_PROTO)?, port)?.first_chunk()?;
-        Some(SocketAddr::new(ips.next()?, u16::from_be_bytes(*port)))
-    };
-    let client = end(CTA_PROTO_SRC_PORT)?;
-    let connection = Connection::new(end(CTA_PROTO_DST_PORT)?, client)?;
-    let replies = attribute(attribute(all, CTA_TUPLE_REPLY)?, CTA_TUPLE_IP)?;
-    let target = attributes(replies).find_map(|(_, ip)| ip_value(ip))?;
-    Some(Redirected { connection, target })
+
+    let Ends { source: client, destination } = Ends::read(attribute(all, CTA_TUPLE_ORIG)?)?;
+    let target = Ends::read(attribute(all, CTA_TUPLE_REPLY)?)?.source;
+    Some(Redirected { connection: Connection::new(destination, client)?, target })
+}
+
+/// The two ends of one direction of a connection.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ends {
+    pub(super) source: SocketAddr,
+    pub(super) destination: SocketAddr,
+}
+
+impl Ends {
+    fn read(tuple: &[u8]) -> Option<Self> {
+        // The source comes first.
+        let mut ips =
+            attributes(attribute(tuple, CTA_TUPLE_IP)?).filter_map(|(_, ip)| ip_value(ip));
+        let mut end = |port: u16| {
+            let port = attribute(attribute(tuple, CTA_TUPLE_PROTO)?, port)?.first_chunk()?;
+            Some(SocketAddr::new(ips.next()?, u16::from_be_bytes(*port)))
+        };
+        Some(Self { source: end(CTA_PROTO_SRC_PORT)?, destination: end(CTA_PROTO_DST_PORT)? })
+    }
+}
+
+/// Passes on each tracked connection of TCP and UDP as its client sees it, also those that have just ended.
+pub(super) fn each_connection(mut each: impl FnMut(Ends)) -> io::Result<()> {
+    if !is_in_use() {
+        return Ok(());
+    }
+    NetlinkSocket::open(NETLINK_NETFILTER)?.dump(GET_CONNECTIONS, &header(0).0, |_, payload| {
+        if let Some(ends) = attribute(body(payload), CTA_TUPLE_ORIG).and_then(Ends::read) {
+            each(ends);
+        }
+    })?;
+    Ok(())
 }
 
 /// Deletes the tracked connections of adverts and votes that are translated already. They would

@@ -1,7 +1,9 @@
 //! Sockets, and the kernel's addresses, routes and packet filters.
 
 pub mod adverts;
+pub mod cards;
 pub mod client_probe;
+mod closer;
 pub mod conntrack;
 pub mod firewall;
 pub mod local;

@@ -1,31 +1,34 @@
-//! Connections to ports that Docker or Podman publishes. Their sockets are inside a container, so the
-//! host knows them only from its connection tracking.
+//! Connections that NAT hands to a program of this host: to a port that Docker or Podman publishes, or
+//! by a REDIRECT rule. Only the connection tracking knows the address that their clients see.
 
 use std::io;
 use std::net::IpAddr;
 
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use vipd_formats::config::Net;
-use vipd_formats::wire::peer::connections::Connection;
 
-use super::conntrack;
+use super::conntrack::{self, Redirected};
+use super::local;
 
-/// The connections to `addresses` that end in a container of this host. Those that NAT hands to
-/// another machine are left out, because they can survive a move.
+/// The translated connections to `addresses` that end on this host or in one of its containers. Those
+/// that NAT hands to another machine are left out, because they can survive a move.
 ///
 /// # Errors
 /// The kernel refuses, or does not answer in time.
-pub fn connections(addresses: &[IpAddr]) -> io::Result<Vec<Connection>> {
-    if !conntrack::is_in_use() {
-        return Ok(Vec::new());
-    }
-    let networks = container_networks()?;
-    if networks.is_empty() {
-        return Ok(Vec::new());
-    }
+pub fn connections(addresses: &[IpAddr]) -> io::Result<Vec<Redirected>> {
     let mut all = conntrack::redirected(addresses)?;
-    all.retain(|one| networks.iter().any(|network| network.contains(one.target)));
-    Ok(all.into_iter().map(|one| one.connection).collect())
+    if all.is_empty() {
+        return Ok(all);
+    }
+
+    let networks = container_networks()?;
+    let own = local::addresses();
+    let is_here = |ip: IpAddr| {
+        let is_own = ip.is_loopback() || own.contains(&ip) || addresses.contains(&ip);
+        is_own || networks.iter().any(|network| network.contains(ip))
+    };
+    all.retain(|one| is_here(one.target.ip()));
+    Ok(all)
 }
 
 /// The networks of this host's containers.
@@ -42,7 +45,7 @@ fn is_of_engine(name: &str) -> bool {
     name == "docker0" || name.starts_with("podman") || name.starts_with("cni-podman")
 }
 
-fn network(of: &InterfaceAddress) -> Option<Net> {
+pub(super) fn network(of: &InterfaceAddress) -> Option<Net> {
     let (address, mask) = (of.address?, of.netmask?);
     let (ip, length) = if let Some(v4) = address.as_sockaddr_in() {
         (v4.ip().into(), mask.as_sockaddr_in()?.ip().to_bits().count_ones())

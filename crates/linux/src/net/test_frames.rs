@@ -23,6 +23,8 @@ pub fn listen(time: Duration, mut report: impl FnMut(u64)) -> io::Result<()> {
     let filter: Vec<_> = filter.map(|(code, t, f, k)| SockFilter::new(code, t, f, k)).collect();
     let mut socket = Socket::new(Domain::PACKET, Type::RAW.cloexec(), Some(Protocol::from(0)))?;
     socket.attach_filter(&filter)?;
+    // Each group has its own frames, and they come at once.
+    socket.set_recv_buffer_size(1 << 20)?;
     socket.set_read_timeout(Some(time / 10))?;
     raw::ignore_outgoing(&socket)?;
     bind_packet(&socket, EVERY_INTERFACE, ETH_P_ALL)?;

@@ -14,23 +14,22 @@ use vipd_core::monitoring::status::GateStatus;
 use vipd_core::node::event::{Failure, PortSpec, Task};
 use vipd_formats::config::Config;
 use vipd_formats::types::{GroupId, Instant};
+use vipd_formats::wire::peer::connections::Connection;
 
 use crate::system::clock;
 use crate::system::pacing::Pacer;
 use crate::system::realtime::{self, Refused};
 use crate::system::wake::Sender;
 
+use super::closer::Closer;
 use super::netlink::{BATCH, Change, Requests};
 use super::port::{Filters, OpenError, Port};
-use super::sockdiag::{self, Ended};
 
 /// The most waiting jobs; the core never has so many outstanding.
 const QUEUE: usize = 4096;
 /// How long to wait for the kernel's answers to a batch.
 const LIMIT: Duration = Duration::from_secs(2);
 
-/// The time limit for closing connections to released addresses, because other jobs wait meanwhile.
-const CLOSE_LIMIT: Duration = Duration::from_millis(250);
 /// How often the gate is checked when nothing happens.
 const GATE_INTERVAL: Duration = Duration::from_secs(1);
 /// After so many short checks comes a complete one.
@@ -78,8 +77,10 @@ pub enum Completion {
     Done(Task, Result<(), Failure>),
     /// The opened port, or why it could not be opened.
     Port(PortSpec, Result<Port, OpenError>),
-    /// The closed connections to a group's released addresses, and these addresses.
-    Disconnected(GroupId, Vec<IpAddr>, io::Result<Ended>),
+    /// Released addresses, and those of their connections whose clients may wait. They are closed next.
+    Listed(Vec<IpAddr>, Vec<Connection>),
+    /// How many connections to a group's released addresses were closed.
+    Closed(GroupId, io::Result<u32>),
     /// The thread could not get real-time priority.
     Refused(Refused),
 }
@@ -139,6 +140,7 @@ impl Worker {
         let links_changed = Arc::new(AtomicBool::new(false));
         let worker_thread = WorkerThread {
             requests,
+            closer: Closer::spawn(setup.completions.clone())?,
             setup,
             busy: Arc::clone(&busy),
             links_changed: Arc::clone(&links_changed),
@@ -225,6 +227,7 @@ impl Worker {
 #[derive(Debug)]
 struct WorkerThread {
     requests: Requests,
+    closer: Closer,
     setup: Setup,
     busy: Arc<AtomicU64>,
     /// Whether an interface has changed since the last complete check began.
@@ -297,8 +300,9 @@ impl WorkerThread {
                 left
             }
             Job::Do(Task::Disconnect { group, addresses }) => {
-                let ended = self.busy(|_| sockdiag::end_connections(&addresses, CLOSE_LIMIT));
-                self.report(Completion::Disconnected(group, addresses, ended));
+                if let Err(error) = self.closer.begin(group, addresses) {
+                    self.report(Completion::Closed(group, Err(error)));
+                }
                 None
             }
             Job::Do(Task::SetLifetimes(all)) => {
@@ -380,10 +384,11 @@ impl WorkerThread {
     fn apply(&mut self, batch: Vec<Task>) {
         let changes: Vec<_> = batch.iter().filter_map(change).collect();
         // An address must not come to a new interface before the gate does.
-        let adds = changes.iter().any(|change| matches!(change, Change::Add(_)));
-        if adds && self.have_links_changed() {
+        let added: Vec<_> = changes.iter().filter_map(Change::added).collect();
+        if !added.is_empty() && self.have_links_changed() {
             self.check_gate();
         }
+        self.closer.stop(&added);
 
         if let Some(gate) = &mut self.setup.gate {
             gate.prepare(&changes);

@@ -19,7 +19,7 @@ use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use vipd_formats::types::Instant;
 
-use super::clock;
+use super::{clock, time_zone};
 
 /// How many lines may wait for the writer.
 const QUEUE: usize = 1024;
@@ -98,6 +98,7 @@ impl Drop for Flush {
 /// The filter is invalid, or logging is already set up.
 pub fn init(filter: &str) -> Result<Flush, LogError> {
     let filter = parse(filter)?;
+    time_zone::load();
     let journal = stderr_is_journal().then(journal).flatten();
     let format = match &journal {
         Some(_) => Format::Journal,
@@ -189,7 +190,7 @@ impl<S: Subscriber> Layer<S> for Writer {
                 fields.journal(*meta.level(), &meta.target().replace(CRATE_TARGET, PUBLIC_TARGET))
             }
             Format::Plain | Format::Color => {
-                let now = jiff::Zoned::now();
+                let now = jiff::Timestamp::now().to_zoned(time_zone::get());
                 fields.text(&now, *meta.level(), self.format == Format::Color).into_bytes()
             }
         };

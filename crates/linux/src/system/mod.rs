@@ -15,6 +15,7 @@ pub(crate) mod reason;
 pub mod release;
 pub mod rights;
 pub mod systemd_job;
+pub mod time_zone;
 pub mod timekeeping;
 pub mod trust;
 pub mod wake;

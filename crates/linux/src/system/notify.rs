@@ -1,7 +1,11 @@
 //! Tells systemd about readiness, status, reloads and the watchdog. Does nothing without
 //! `NOTIFY_SOCKET`.
+//!
+//! A separate thread sends. While systemd hangs, its socket fills up, and a sender has to wait.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
 use sd_notify::NotifyState;
@@ -17,7 +21,12 @@ const LONGEST_PERIOD: Duration = Duration::from_secs(1);
 /// How often [`stay_alive`] pings.
 const LAST_PINGS: Duration = Duration::from_millis(500);
 
+/// How many messages may wait. Only a change of the daemon's state may use the second half.
+const QUEUE: usize = 256;
+
 static IS_STOPPING: AtomicBool = AtomicBool::new(false);
+static WAITING: AtomicUsize = AtomicUsize::new(0);
+static SENDER: LazyLock<Option<SyncSender<String>>> = LazyLock::new(start_sender);
 
 /// The daemon is ready: it has read its configuration, and its sockets and its API are open.
 pub fn ready(status: &str) {
@@ -123,7 +132,38 @@ fn one_line(text: &str) -> String {
 }
 
 fn send(states: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(states) {
+    let is_routine = matches!(
+        states,
+        [NotifyState::Status(_) | NotifyState::Watchdog | NotifyState::WatchdogUsec(_), ..]
+    );
+    let room = if is_routine { QUEUE / 2 } else { QUEUE };
+    if std::env::var_os("NOTIFY_SOCKET").is_none() || WAITING.load(Ordering::Relaxed) >= room {
+        return;
+    }
+
+    let message = states.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n");
+    let Some(sender) = &*SENDER else { return deliver(&message) };
+    WAITING.fetch_add(1, Ordering::Relaxed);
+    if sender.try_send(message).is_err() {
+        WAITING.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// `None` if the host can start no thread.
+fn start_sender() -> Option<SyncSender<String>> {
+    let (sender, messages) = sync_channel::<String>(QUEUE);
+    let send_all = move || {
+        for message in messages {
+            deliver(&message);
+            WAITING.fetch_sub(1, Ordering::Relaxed);
+        }
+    };
+    std::thread::Builder::new().name("vipd-notify".into()).spawn(send_all).ok()?;
+    Some(sender)
+}
+
+fn deliver(message: &str) {
+    if let Err(error) = sd_notify::notify(&[NotifyState::Custom(message)]) {
         tracing::debug!(%error, "cannot notify systemd");
     }
 }

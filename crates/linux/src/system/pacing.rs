@@ -12,9 +12,10 @@ use vipd_formats::types::Instant;
 /// A thread that has not waited for this long pauses.
 const INTERVAL: Duration = Duration::from_millis(250);
 const PAUSE: Duration = Duration::from_millis(1);
-/// After this many pauses in a row, which take half a minute, the thread is left to the kernel's limit.
-/// Otherwise an endless loop would keep a processor from the proxy for good.
-const MOST_PAUSES: u32 = 120;
+/// After this many pauses in a row, which take half a minute, the thread pauses far more often. Otherwise
+/// endless work would keep a processor from the proxy for good.
+const RARE_PAUSES: u32 = 120;
+const SHORT_INTERVAL: Duration = Duration::from_millis(3);
 
 /// The pauses of one thread.
 #[derive(Debug)]
@@ -38,16 +39,17 @@ impl Pacer {
         if now < self.check_at {
             return;
         }
-        self.check_at = now + INTERVAL;
+        let is_endless = self.pauses_in_a_row >= RARE_PAUSES;
+        self.check_at = now + if is_endless { SHORT_INTERVAL } else { INTERVAL };
 
         let Some(waits) = count_waits() else { return };
-        if waits != self.waits {
-            self.waits = waits;
-            self.pauses_in_a_row = 0;
-        } else if self.pauses_in_a_row < MOST_PAUSES {
+        if waits == self.waits {
             std::thread::sleep(PAUSE);
             self.waits = count_waits().unwrap_or(waits);
-            self.pauses_in_a_row += 1;
+            self.pauses_in_a_row = self.pauses_in_a_row.saturating_add(1);
+        } else {
+            self.waits = waits;
+            self.pauses_in_a_row = 0;
         }
     }
 }
@@ -72,18 +74,18 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_never_waits_pauses_but_not_for_ever() {
+    fn a_thread_that_never_waits_pauses_however_long_that_lasts() {
         let mut pacer = Pacer::default();
 
         assert!(work(&mut pacer, 20) >= 10);
-        assert!(work(&mut pacer, 10 * MOST_PAUSES) < 5 * MOST_PAUSES);
+        assert!(work(&mut pacer, 4 * RARE_PAUSES) >= 2 * RARE_PAUSES);
     }
 
     #[test]
     #[expect(clippy::disallowed_methods, reason = "it stands for any wait")]
     fn a_wait_makes_the_pause_needless_and_begins_a_new_row() {
         let mut pacer = Pacer::default();
-        work(&mut pacer, 2 * MOST_PAUSES);
+        work(&mut pacer, 2 * RARE_PAUSES);
 
         std::thread::sleep(20 * PAUSE);
         work(&mut pacer, 1);

@@ -1,12 +1,13 @@
 //! Makes a thread run on time: real-time scheduling, timer slack, locked memory.
 //!
 //! glibc gives each thread its own malloc arena, and this must stay so: with a single arena
-//! (`M_ARENA_MAX`), the real-time thread would wait for locks that ordinary threads hold. Memory is
+//! (`M_ARENA_MAX`), the real-time thread would wait for locks that ordinary threads hold. That memory is
 //! locked as it is first used, so unused arenas cost only address space.
 #![allow(unsafe_code, reason = "no crate wraps sched_setscheduler for musl, nor MCL_ONFAULT")]
 
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::time::Duration;
 
 use nix::sys::resource::{Resource, setrlimit};
@@ -44,7 +45,7 @@ pub fn limit_running(limit: Duration) -> io::Result<()> {
     Ok(setrlimit(Resource::RLIMIT_RTTIME, soft, soft.saturating_mul(2))?)
 }
 
-/// Keeps all memory of the process in RAM after its first use.
+/// Keeps the program and its libraries in RAM, and all other memory after its first use.
 ///
 /// # Errors
 /// It needs `CAP_IPC_LOCK`, or a `RLIMIT_MEMLOCK` larger than all mapped memory.
@@ -53,7 +54,32 @@ pub fn lock_memory() -> io::Result<()> {
 
     let flags = libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT;
     // SAFETY: this takes only flags and does not change any memory content.
-    check(unsafe { libc::mlockall(flags) })
+    check(unsafe { libc::mlockall(flags) })?;
+
+    // This waits for the disk. Without a thread for it, vipd runs with the pages that it has used.
+    let _ = std::thread::Builder::new().name("vipd-preload".into()).spawn(load_mapped_files);
+    Ok(())
+}
+
+/// Otherwise the code of a takeover would be read from the disk when it is first needed.
+fn load_mapped_files() {
+    let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
+    for range in maps.lines().filter_map(mapped_file) {
+        // SAFETY: this does not change any memory content, and fails for a range that is not mapped.
+        unsafe { libc::mlock(std::ptr::without_provenance(range.start), range.len()) };
+    }
+}
+
+/// The addresses in a line of `/proc/self/maps`, if it is about a readable part of a file.
+fn mapped_file(line: &str) -> Option<Range<usize>> {
+    let fields: Vec<_> = line.split_whitespace().collect();
+    let [addresses, rights, _, _, _, path, ..] = fields[..] else { return None };
+    if !rights.starts_with('r') || !path.starts_with('/') {
+        return None;
+    }
+
+    let (start, end) = addresses.split_once('-')?;
+    Some(usize::from_str_radix(start, 16).ok()?..usize::from_str_radix(end, 16).ok()?)
 }
 
 /// Lets the kernel have each large block back when it is freed.

@@ -349,6 +349,7 @@ impl Scene {
                 | Action::SendTestFrame(..)
                 | Action::ListenForTestFrames
                 | Action::FindLocalClients(..)
+                | Action::FindLargeReceive(_)
                 | Action::Exit { .. } => {}
             }
         }

@@ -119,6 +119,56 @@ fn a_client_on_the_old_host_makes_the_move_a_plain_one() -> Result {
     Ok(())
 }
 
+/// The opposite, a container that is the proxy, is `traffic::connections_to_a_container_are_counted_and_finish`.
+#[test]
+fn a_client_in_a_container_on_the_old_host_makes_the_move_a_plain_one() -> Result {
+    for keeps_its_connection in [true, false] {
+        let mut site = Site::start("container", Layout::Pair, KEY)?;
+        let old = site.nodes.hosts[site.old].clone();
+        let container = site.nodes.lab.host("box", &[])?;
+        container.plug("eth1", "inner", &["172.17.0.2/16"])?;
+        container.ip("route add default via 172.17.0.1\n")?;
+        old.plug("eth1", "inner", &["172.17.0.1/16"])?;
+        old.sysctl("net/ipv4/ip_forward", "1")?;
+        nft(
+            &old,
+            "add table ip nat; add chain ip nat out { type nat hook postrouting priority 100; }; \
+             add rule ip nat out ip saddr 172.17.0.0/16 oifname eth0 masquerade",
+        )?;
+
+        let ask = || http::get(&container, (VIP, WEB).into(), TIMEOUT);
+        let _connection =
+            keeps_its_connection.then(|| Connection::open(&container, VIP.into(), DATABASE));
+        if !keeps_its_connection {
+            (0..5)
+                .try_for_each(|_| Connection::open(&container, VIP.into(), DATABASE).map(drop))?;
+        }
+
+        site.nodes.ctl(site.old, &["standby"])?;
+        wait_event(site.nodes.vipd(site.old), "drain-skipped", "itself use the address", TIMEOUT)?;
+        site.wait_only_holder(site.new)?;
+        assert_eq!(ask()?, site.name(site.new));
+    }
+    Ok(())
+}
+
+#[test]
+fn clients_behind_a_redirect_rule_are_reset_like_the_others() -> Result {
+    const PUBLIC: u16 = 5001;
+    let mut site = Site::start("redirect", Layout::Pair, "")?;
+    let rules = format!(
+        "add table inet nat; add chain inet nat in {{ type nat hook prerouting priority -100; }}; \
+         add rule inet nat in tcp dport {PUBLIC} redirect to :{DATABASE}"
+    );
+    site.nodes.hosts.iter().try_for_each(|host| nft(host, &rules))?;
+    let open = |port| Session::open(&site.nodes.client, (VIP, port).into(), Activity::Waiting);
+    let sessions = [open(PUBLIC)?, open(PUBLIC)?, open(DATABASE)?];
+
+    site.nodes.ctl(site.old, &["move", GROUP, &site.name(site.new), "--graceful", "2s"])?;
+    wait_reset(&sessions)?;
+    wait_event(site.nodes.vipd(site.old), "connections-ended", "3 connection(s)", TIMEOUT).map(drop)
+}
+
 #[test]
 fn a_drain_outlasts_a_silent_switch() -> Result {
     for layout in [Layout::Pair, Layout::Lease] {

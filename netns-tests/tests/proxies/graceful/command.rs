@@ -87,7 +87,7 @@ fn run_out_of_time(mut site: Site) -> Result {
         &output,
         &[
             "the time is up",
-            "has reset 6 connection(s)",
+            "resets 6 connection(s)",
             "port 5000; from 192.168.34.",
             "limit their age",
         ],

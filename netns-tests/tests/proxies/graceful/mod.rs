@@ -3,6 +3,7 @@
 mod automatic;
 mod command;
 mod faults;
+mod masses;
 mod traffic;
 
 use std::io::{Read, Write};

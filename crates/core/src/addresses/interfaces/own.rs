@@ -26,9 +26,13 @@ impl OwnNetworks {
         Self { lengths: all.iter().map(|(net, _)| net.prefix).collect(), all }
     }
 
-    /// Whether an interface has an address with exactly this network.
-    pub(super) fn has(&self, index: IfIndex, net: Net) -> bool {
-        self.all.contains(&(net, index))
+    /// Whether an interface needs no route to the network of the address `ip` with this `prefix`.
+    ///
+    /// For IPv4, any network of its own around the address will do. The kernel would make the virtual address
+    /// the source of a route with another prefix, and the proxy would reach its servers from there.
+    pub(super) fn covers(&self, index: IfIndex, ip: IpAddr, prefix: u8) -> bool {
+        let has = |length: u8| self.all.contains(&(Net::of(ip, length), index));
+        has(prefix) || (ip.is_ipv4() && self.lengths.iter().copied().any(has))
     }
 
     /// The interfaces that are in the network of the address `ip` with this `prefix`, the best

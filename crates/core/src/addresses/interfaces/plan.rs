@@ -87,7 +87,7 @@ impl<'a> Planner<'a> {
                 None => self.locate(address.ip, address.prefix, usual),
             };
             let mut spec = spec(address, plan.watch(found));
-            spec.shares_subnet = self.own.has(spec.index, net);
+            spec.shares_subnet = self.own.covers(spec.index, address.ip, address.prefix);
             plan.addresses.push(spec);
             self.needed.extend((!is_link_local(address.ip)).then_some(net));
         }

@@ -59,6 +59,10 @@ impl MissingAddresses {
         }
     }
 
+    pub(crate) fn has(&self, ip: IpAddr) -> bool {
+        self.0.iter().any(|(missing, _)| missing.ip == ip)
+    }
+
     /// The addresses that have not come back in time.
     pub(crate) fn take_overdue(&mut self, now: Instant) -> Vec<KernelAddress> {
         self.0.extract_if(.., |(_, at)| now >= *at).map(|(address, _)| address).collect()

@@ -193,6 +193,7 @@ impl Kernel {
         address: KernelAddress,
         out: &mut Vec<Action>,
     ) {
+        let is_new = !host.links.has(address.index, address.ip) || self.missing.has(address.ip);
         host.links.address(address);
         if host.links.is_loopback(address.index) {
             host.links.update_loopback(now, |ip| self.vips.contains_key(ip));
@@ -202,6 +203,10 @@ impl Kernel {
             self.forget_missing(host, now, out);
             if affects_groups(host, &address) {
                 self.request_lookup(host, now);
+                if is_new && address.ip.is_ipv4() {
+                    let groups = host.groups_mut(&EVERY_GROUP);
+                    groups.for_each(|group| group.addresses.make_way(address.index));
+                }
             }
             self.sweep(host, address, out);
             return;

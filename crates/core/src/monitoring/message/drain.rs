@@ -42,7 +42,7 @@ impl From<Drain<'_>> for Words {
                 drain.connections()
             )),
             DrainPhase::TimeUp => ended(format!(
-                "the time is up, so {node} has reset {}. To let such connections end in time, {}",
+                "the time is up, so {node} resets {}. To let such connections end in time, {}",
                 drain.connections(),
                 drain.proxy.connection_age()
             )),
@@ -166,6 +166,10 @@ pub(crate) fn drain_obstacle(node: &str, obstacle: Obstacle) -> String {
                 "programs on {node} itself use the address, and could not connect during a drain"
             )
         }
+        Obstacle::LargeReceive => format!(
+            "the network card of {node} has large receive offload on, which would stall uploads. \
+             `vipctl doctor` there names the command that turns it off"
+        ),
         Obstacle::Unfit => format!("the proxy or a check has failed on {node}"),
         Obstacle::ProxyEnded => format!("the proxy on {node} has ended or was restarted"),
         Obstacle::HolderStopped => "vipd on the new holder was stopped, too".to_owned(),

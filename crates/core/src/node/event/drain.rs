@@ -40,6 +40,10 @@ pub enum DrainEvent {
     LocalUse(GroupId, LocalUse),
     /// A test frame with this token has arrived.
     FrameArrived(u64),
+    /// The answer to [`Action::FindLargeReceive`](super::Action::FindLargeReceive).
+    LargeReceive(IfIndex, bool),
+    /// These come together. With hundreds of groups, a step for each would keep the core from its leases.
+    Several(Vec<DrainEvent>),
 }
 
 /// Asks for the number of connections that the old host still has.
@@ -103,7 +107,7 @@ fn most_frequent<T: Display>(counts: BTreeMap<T, u32>) -> String {
     }
 }
 
-/// How the programs of a holder use its virtual addresses. During a drain, they could not connect.
+/// How the programs and containers of a holder use its virtual addresses. During a drain, they could not connect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalUse {
     /// Their open TCP connections.

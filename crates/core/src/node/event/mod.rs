@@ -559,6 +559,8 @@ pub enum Action {
     ListenForTestFrames,
     /// Look whether programs on this host use these addresses. Answered by [`DrainEvent::LocalUse`].
     FindLocalClients(GroupId, Vec<IpAddr>),
+    /// Look whether an interface has large receive offload on. Answered by [`DrainEvent::LargeReceive`].
+    FindLargeReceive(IfIndex),
     /// Count the connections that a draining host has left. Answered by [`DrainEvent::Counted`].
     CountConnections(CountRequest),
     /// Watch for [`CLIENT_WATCH_TIME`] whether another machine opens a connection to this address of a
@@ -725,6 +727,7 @@ impl Action {
             | Self::ListPorts
             | Self::ListenForTestFrames
             | Self::FindLocalClients(..)
+            | Self::FindLargeReceive(_)
             | Self::CountConnections(_)
             | Self::AwaitClient(..)
             | Self::RunChecksNow(_)
@@ -794,7 +797,7 @@ pub struct AddressSpec {
     pub preferred: bool,
     /// Whether the host has an address of its own in the same subnet. Then an IPv4 address is
     /// added as a /32, because the kernel removes all addresses of a subnet together with the first
-    /// one.
+    /// one, and because it must not become the source of a route.
     pub shares_subnet: bool,
 }
 

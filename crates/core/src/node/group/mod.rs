@@ -51,6 +51,8 @@ pub(crate) use settings::{Settings, spec};
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) id: GroupId,
+    /// Stands for its name on the wire.
+    pub(crate) name_hash: u64,
     pub(crate) config: config::Group,
     pub(crate) lifecycle: Lifecycle,
     pub(crate) changes: PendingChanges,
@@ -94,6 +96,7 @@ impl Group {
         let proxy = config.proxy.clone().map(|p| ProxySupervisor::new(now, p));
         Self {
             id,
+            name_hash: vipd_formats::wire::peer::name_hash(&config.name),
             router: Router::new(&config, router),
             config,
             pair,

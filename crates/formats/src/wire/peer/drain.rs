@@ -179,10 +179,13 @@ pub enum Obstacle {
     ProxyEnded,
     /// The new holder has stopped, and no host is left to serve.
     HolderStopped,
+    /// Its network card joins TCP segments in a way that cannot be passed on. Before 0.6.0, a node skips an
+    /// entry with this obstacle, and so takes the sender for silent.
+    LargeReceive,
 }
 
 impl Obstacle {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 14] = [
         Self::Silent,
         Self::NoGate,
         Self::OtherFile,
@@ -196,6 +199,7 @@ impl Obstacle {
         Self::Unfit,
         Self::ProxyEnded,
         Self::HolderStopped,
+        Self::LargeReceive,
     ];
 }
 

@@ -12,6 +12,8 @@ use netlink_sys::SocketAddr;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use vipd_core::node::event::Event;
 
+use crate::system::clock;
+use crate::system::pacing::Pacer;
 use crate::system::realtime::{self, Refused};
 use crate::system::wake::Sender;
 
@@ -210,7 +212,9 @@ pub fn watch(
             report(WatchError::Refused(refused));
         }
         let mut open = Ok(());
+        let mut pacer = Pacer::default();
         while open.is_ok() {
+            pacer.pause_if_busy(clock::now());
             let outcome = monitor.drain(&mut |event| {
                 if open.is_ok() {
                     open = events.send(event);

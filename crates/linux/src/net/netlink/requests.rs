@@ -47,6 +47,11 @@ pub enum Change<'a> {
 }
 
 impl Change<'_> {
+    /// The address, if it is added.
+    pub(crate) fn added(&self) -> Option<IpAddr> {
+        if let Self::Add(spec) = self { Some(spec.ip) } else { None }
+    }
+
     /// Whether this adds the address to the same interface.
     fn adds(&self, other: &AddressSpec) -> bool {
         matches!(self, Self::Add(spec) if spec.index == other.index && spec.ip == other.ip)
@@ -182,6 +187,11 @@ impl Requests {
         existing: &[KernelAddress],
         deadline: Instant,
     ) -> Result<(), Failure> {
+        if passes_for_own(spec, existing) {
+            self.put_last(spec, existing, deadline);
+            return Ok(());
+        }
+
         let same = |found: &&KernelAddress| found.index == spec.index && found.ip == spec.ip;
         let exact = |found: &&KernelAddress| found.prefix == spec.length();
         let mut found = existing.iter().filter(same);
@@ -200,6 +210,27 @@ impl Requests {
             None => return Err(Failure::Errno(libc::EEXIST)),
         };
         answers.pop().unwrap_or(Err(Failure::TimedOut))
+    }
+
+    /// Moves an IPv4 address behind the others of its interface, as a /32. A copy with another prefix
+    /// stands in meanwhile, so neither its clients nor its routes notice.
+    fn put_last(&mut self, spec: &AddressSpec, existing: &[KernelAddress], deadline: Instant) {
+        let stand_in = AddressSpec { prefix: 31, shares_subnet: false, ..spec.clone() };
+        let mut message = full_message(&stand_in, INFINITE);
+        message.attributes.push(AddressAttribute::Flags(AddressFlags::Noprefixroute));
+        let add_stand_in = (NLM_F_CREATE | NLM_F_EXCL, RouteNetlinkMessage::NewAddress(message));
+        if self.exchange(vec![add_stand_in], deadline) != [Ok(())] {
+            // The address is there, and its place is not worth an outage.
+            return;
+        }
+
+        let same = |found: &&KernelAddress| found.index == spec.index && found.ip == spec.ip;
+        let old: Vec<_> = existing.iter().filter(same).enumerate().collect();
+        self.delete_left(&old, existing, deadline);
+
+        if self.exchange(vec![add(spec)], deadline) == [Ok(())] {
+            self.exchange(vec![delete(&stand_in)], deadline);
+        }
     }
 
     /// Sends `requests` together and collects the answers.
@@ -300,6 +331,20 @@ impl Requests {
             self.socket.exchange(request, Limit::Until(deadline), each)?;
         Ok(errno)
     }
+}
+
+/// Whether an IPv4 address stands before all that the host has on its interface. Many programs take the first
+/// one for the host's own, and the kernel makes the first one of a network the source of its route.
+fn passes_for_own(spec: &AddressSpec, existing: &[KernelAddress]) -> bool {
+    let on_link = existing.iter().filter(|one| one.index == spec.index && one.ip.is_ipv4());
+    let is_own = |one: &KernelAddress| !one.ours && one.ip != spec.ip;
+
+    let is_first = on_link.clone().take_while(|one| !is_own(one)).any(|one| one.ip == spec.ip);
+    let has_route = on_link.clone().any(|one| one.ip == spec.ip && one.prefix < 31);
+    spec.ip.is_ipv4()
+        && spec.shares_subnet
+        && (is_first || has_route)
+        && on_link.clone().any(is_own)
 }
 
 /// The kernel's reason for an error, if it gave one.

@@ -1,9 +1,9 @@
-//! Lists TCP connections to virtual addresses, and closes those to addresses that this host has
-//! released. Their clients now talk to the new holder, so the sockets here would stay open forever.
-//! It also lists the ports on which this host listens.
+//! Lists TCP connections to virtual addresses, and the ports on which this host listens.
 //!
 //! The messages are those of the kernel's `sock_diag` (`include/uapi/linux/inet_diag.h`).
 
+pub(super) mod closing;
+mod local_clients;
 pub mod new_clients;
 pub mod proxy;
 
@@ -12,9 +12,8 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr as Endpoint};
 use std::time::Duration;
 
-use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
+use netlink_packet_core::NLM_F_DUMP;
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
-use vipd_core::node::event::drain::LocalUse;
 use vipd_formats::types::Instant;
 use vipd_formats::wire::peer::connections::Connection;
 
@@ -23,12 +22,14 @@ use crate::system::clock;
 use super::netlink::attributes::{Bytes, u32_value};
 use super::netlink::socket::{End, Limit, NetlinkSocket, Request};
 
+pub use closing::{Ended, end_connections};
+pub use local_clients::local_use;
+
 /// For up to this many addresses the kernel gets one request each; for more, one request for all
 /// sockets.
 const MAX_FILTERED: usize = 8;
-/// Netlink message types.
+/// The netlink message type `SOCK_DIAG_BY_FAMILY`.
 const BY_FAMILY: u16 = 20;
-const DESTROY: u16 = 21;
 /// The size of `struct inet_diag_sockid`, which ends a `struct inet_diag_req_v2`.
 const ID: usize = 48;
 /// Its offset in `struct inet_diag_msg`.
@@ -80,15 +81,6 @@ pub struct SocketId {
     inode: u32,
 }
 
-/// The result of closing the connections to released addresses.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ended {
-    /// How many were closed.
-    pub count: u32,
-    /// The connections whose clients may still wait, whether they were closed or not.
-    pub clients: Vec<Connection>,
-}
-
 /// The connections to `addresses` whose clients may wait for an answer.
 ///
 /// # Errors
@@ -107,24 +99,6 @@ pub fn unfinished(addresses: &[IpAddr], limit: Duration) -> io::Result<Vec<Conne
         let is_closed = u32::from(socket.state) == FIN_WAIT2 && socket.inode == 0;
         Connection::new(socket.local(), socket.remote()).filter(|_| !is_closed)
     })
-}
-
-/// Counts the connections from programs on this host to `addresses`.
-///
-/// # Errors
-/// The kernel refuses.
-pub fn local_use(addresses: &[IpAddr], limit: Duration) -> io::Result<LocalUse> {
-    let until = clock::now() + limit;
-    let mut sock_diag = SockDiag { side: Side::Remote, ..SockDiag::open(limit)? };
-    let open = sock_diag.sockets(addresses, 1 << ESTABLISHED, until, |_| Some(()))?.len();
-    let by_client = sock_diag.sockets(addresses, 1 << TIME_WAIT, until, |_| Some(()))?.len();
-
-    // Only the side that has closed first remembers a connection.
-    let own: Vec<_> =
-        super::local::addresses().into_iter().filter(|ip| !addresses.contains(ip)).collect();
-    let is_server = |socket: SocketId| addresses.contains(&socket.local().ip()).then_some(());
-    let by_server = sock_diag.sockets(&own, 1 << TIME_WAIT, until, is_server)?.len();
-    Ok(LocalUse { open, recent: by_client + by_server, ..LocalUse::default() })
 }
 
 fn list(
@@ -169,41 +143,6 @@ pub fn listeners(limit: Duration) -> io::Result<Vec<(Endpoint, u32)>> {
         )?;
     }
     Ok(found)
-}
-
-/// Closes every connection to `addresses`, as far as possible within `limit`.
-///
-/// # Errors
-/// [`io::ErrorKind::Unsupported`] if the kernel cannot do it (`CONFIG_INET_DIAG_DESTROY`),
-/// [`io::ErrorKind::TimedOut`] if it did not answer in time.
-pub fn end_connections(addresses: &[IpAddr], limit: Duration) -> io::Result<Ended> {
-    close_all(addresses, limit).map_err(|e| {
-        let late = e.kind() == io::ErrorKind::WouldBlock;
-        if late { io::Error::new(io::ErrorKind::TimedOut, e) } else { e }
-    })
-}
-
-fn close_all(addresses: &[IpAddr], limit: Duration) -> io::Result<Ended> {
-    let until = clock::now() + limit;
-    let mut sock_diag = SockDiag::open(limit)?;
-    let found = sock_diag.sockets(addresses, STATES, until, Some)?;
-    let mut ended =
-        Ended { count: 0, clients: found.iter().filter_map(SocketId::waiting_client).collect() };
-    for socket in found {
-        if clock::now() >= until {
-            break;
-        }
-        match sock_diag.destroy(&socket) {
-            Ok(()) => ended.count += 1,
-            // The connection ended in the meantime.
-            Err(e) if e.raw_os_error() == Some(libc::ENOENT) => {}
-            Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) => {
-                return Err(io::Error::new(io::ErrorKind::Unsupported, e));
-            }
-            Err(e) => return Err(e),
-        }
-    }
-    Ok(ended)
 }
 
 struct SockDiag {
@@ -254,12 +193,6 @@ impl SockDiag {
             }
         }
         Ok(found)
-    }
-
-    fn destroy(&mut self, socket: &SocketId) -> io::Result<()> {
-        let request = request_head(socket.family.into(), STATES, &socket.id);
-        let never = Instant::from_nanos(u64::MAX);
-        self.exchange((DESTROY, NLM_F_ACK, &request), never, |_, _| {})
     }
 
     /// Sends a request and passes its answers to `each`, as many as arrive until `end`.

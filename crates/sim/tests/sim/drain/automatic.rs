@@ -112,6 +112,11 @@ fn a_drain_that_would_do_harm_becomes_a_plain_move() {
         shut_down(world);
         assert_skipped(world, "programs on lb1 itself");
     });
+    each_cluster(KEY, |world| {
+        world.hosts[NEW].drain.has_large_receive = true;
+        shut_down(world);
+        assert_skipped(world, "card of lb2 has large receive offload");
+    });
     each_cluster(&format!("{KEY}[[hook]]\nrun = ['/notify']\n"), |world| {
         shut_down(world);
         assert_skipped(world, "a script is called");
