@@ -67,13 +67,20 @@ impl Watch {
         let events = Arc::clone(&self.events);
         let worker = Worker::start_realtime("watch", PRIORITY, move |stop| {
             let mut buffer = vec![0; 1 << 16];
+            let mut copies = BTreeSet::new();
             while stop.wait([socket.as_fd()], None).is_some() {
                 while let Ok(n) = recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty()) {
                     let at = Stamp::now();
                     let mut events = events.lock().unwrap_or_else(PoisonError::into_inner);
-                    events.extend(changes(&buffer[..n]).into_iter().map(|(added, ip, mark)| {
-                        AddressEvent { at, host: name.clone(), ip, added, mark }
-                    }));
+                    events.extend(changes(&buffer[..n], &mut copies).into_iter().map(
+                        |(added, ip, mark)| AddressEvent {
+                            at,
+                            host: name.clone(),
+                            ip,
+                            added,
+                            mark,
+                        },
+                    ));
                 }
             }
         })?;
@@ -169,8 +176,8 @@ fn listen() -> nix::Result<OwnedFd> {
 }
 
 /// The address changes in a buffer of netlink messages: whether it was added, the address and its
-/// mark.
-fn changes(mut buffer: &[u8]) -> Vec<(bool, IpAddr, u8)> {
+/// mark. An address is not removed while one of its `copies` with another prefix length remains.
+fn changes(mut buffer: &[u8], copies: &mut BTreeSet<(IpAddr, u8)>) -> Vec<(bool, IpAddr, u8)> {
     let mut found = Vec::new();
     while let Some(length) = word(buffer, 0).map(|n| n as usize).filter(|n| *n >= 16) {
         let Some(message) = buffer.get(..length) else { break };
@@ -180,7 +187,17 @@ fn changes(mut buffer: &[u8]) -> Vec<(bool, IpAddr, u8)> {
             _ => None,
         };
         let address = address(message.get(16..).unwrap_or_default());
-        found.extend(added.zip(address).map(|(added, (ip, mark))| (added, ip, mark)));
+        if let Some((added, (ip, mark))) = added.zip(address) {
+            let copy = (ip, message[17]);
+            if added {
+                copies.insert(copy);
+            } else {
+                copies.remove(&copy);
+            }
+            if added || copies.range((ip, 0)..=(ip, u8::MAX)).next().is_none() {
+                found.push((added, ip, mark));
+            }
+        }
         buffer = buffer.get(length.next_multiple_of(4)..).unwrap_or_default();
     }
     found

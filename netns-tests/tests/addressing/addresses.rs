@@ -393,7 +393,7 @@ fn servers_are_reached_from_the_own_address_whatever_prefix_the_file_has() -> Re
 fn the_own_address_comes_first_again_after_the_interface_was_configured_anew() -> Result {
     const OWN: &str = "192.168.34.132";
     let cluster = Cluster::new("first-address")?;
-    let group = Group::postgres().interval(SECOND).addresses(["192.168.34.86/24"]);
+    let group = Group::postgres().interval(SECOND).addresses(["192.168.35.86/24"]);
     let (vipd, _backup) = cluster.start(&Config::pair(group), GROUP)?;
     let addresses = || -> Result<Vec<String>> {
         let line = output(&cluster.hap1, &["ip", "-4", "-brief", "address", "show", "eth0"])?;
@@ -402,7 +402,7 @@ fn the_own_address_comes_first_again_after_the_interface_was_configured_anew() -
         all[1..].sort();
         Ok(all)
     };
-    let right = [format!("{OWN}/24"), format!("{VIP}/32"), "192.168.34.86/32".to_owned()];
+    let right = [format!("{OWN}/24"), format!("{VIP}/32"), "192.168.35.86/24".to_owned()];
     wait_until("all addresses", 10 * SECOND, || Ok(addresses()? == right))
         .inspect_err(|_| println!("{:?}", addresses()))?;
 

@@ -16,6 +16,7 @@ use vipd_formats::wire::peer::connections::Connection;
 use vipd_linux::net::{cards, conntrack, sockdiag, test_frames};
 
 use crate::daemon::mailbox::inbox::Inbox;
+use crate::setup::waiting::blocking;
 
 /// How many questions may wait. The core has a time limit for each.
 const QUEUE: usize = 8192;
@@ -42,7 +43,11 @@ impl DrainLookups {
             let mut waiting = Vec::new();
             while queue.recv_many(&mut waiting, QUEUE).await > 0 {
                 let lookups = std::mem::take(&mut waiting);
-                if let Ok(answers) = spawn_blocking(move || answer(lookups)).await {
+                let needs_resolvers =
+                    lookups.iter().any(|one| matches!(one, Lookup::LocalClients(..)));
+                let resolvers = if needs_resolvers { read_resolvers().await } else { Vec::new() };
+
+                if let Ok(answers) = spawn_blocking(move || answer(lookups, &resolvers)).await {
                     inbox.report(Event::Drain(DrainEvent::Several(answers))).await;
                 }
             }
@@ -74,7 +79,16 @@ impl DrainLookups {
     }
 }
 
-fn answer(lookups: Vec<Lookup>) -> Vec<DrainEvent> {
+/// A disk that hangs must not hold up the other answers.
+async fn read_resolvers() -> Vec<IpAddr> {
+    let read = || {
+        let files = RESOLVER_FILES.iter().filter_map(|path| std::fs::read_to_string(path).ok());
+        name_servers(&files.collect::<Vec<_>>().join("\n")).collect()
+    };
+    blocking(Duration::from_millis(500), read).await.unwrap_or_default()
+}
+
+fn answer(lookups: Vec<Lookup>, resolvers: &[IpAddr]) -> Vec<DrainEvent> {
     let mut answers = Vec::new();
     let mut groups = Vec::new();
     let mut requests = Vec::new();
@@ -90,7 +104,7 @@ fn answer(lookups: Vec<Lookup>) -> Vec<DrainEvent> {
     }
 
     if !groups.is_empty() {
-        answers.extend(find_local_clients(groups));
+        answers.extend(find_local_clients(groups, resolvers));
     }
     if !requests.is_empty() {
         answers.extend(count_connections(requests));
@@ -103,10 +117,10 @@ fn has_large_receive(index: IfIndex) -> bool {
     name.is_ok_and(|name| !cards::with_large_receive(&name.to_string_lossy()).is_empty())
 }
 
-fn find_local_clients(groups: Vec<(GroupId, Vec<IpAddr>)>) -> impl Iterator<Item = DrainEvent> {
-    let resolvers = RESOLVER_FILES.iter().filter_map(|path| std::fs::read_to_string(path).ok());
-    let name_servers: Vec<_> = name_servers(&resolvers.collect::<Vec<_>>().join("\n")).collect();
-
+fn find_local_clients(
+    groups: Vec<(GroupId, Vec<IpAddr>)>,
+    resolvers: &[IpAddr],
+) -> impl Iterator<Item = DrainEvent> {
     let all: Vec<_> = groups.iter().flat_map(|(_, addresses)| addresses).copied().collect();
     let by_address = sockdiag::local_use(&all, Duration::from_secs(1)).unwrap_or_default();
 
@@ -115,7 +129,7 @@ fn find_local_clients(groups: Vec<(GroupId, Vec<IpAddr>)>) -> impl Iterator<Item
         let found = LocalUse {
             open: uses().map(|one| one.open).sum(),
             recent: uses().map(|one| one.recent).sum(),
-            is_name_server: addresses.iter().any(|ip| name_servers.contains(ip)),
+            is_name_server: addresses.iter().any(|ip| resolvers.contains(ip)),
         };
         DrainEvent::LocalUse(group, found)
     })

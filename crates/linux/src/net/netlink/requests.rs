@@ -187,7 +187,7 @@ impl Requests {
         existing: &[KernelAddress],
         deadline: Instant,
     ) -> Result<(), Failure> {
-        if passes_for_own(spec, existing) {
+        if passes_for_own(spec, existing) && can_move(spec, existing) {
             self.put_last(spec, existing, deadline);
             return Ok(());
         }
@@ -212,7 +212,7 @@ impl Requests {
         answers.pop().unwrap_or(Err(Failure::TimedOut))
     }
 
-    /// Moves an IPv4 address behind the others of its interface, as a /32. A copy with another prefix
+    /// Moves an IPv4 address behind the others of its interface. A copy with another prefix
     /// stands in meanwhile, so neither its clients nor its routes notice.
     fn put_last(&mut self, spec: &AddressSpec, existing: &[KernelAddress], deadline: Instant) {
         let stand_in = AddressSpec { prefix: 31, shares_subnet: false, ..spec.clone() };
@@ -341,10 +341,15 @@ fn passes_for_own(spec: &AddressSpec, existing: &[KernelAddress]) -> bool {
 
     let is_first = on_link.clone().take_while(|one| !is_own(one)).any(|one| one.ip == spec.ip);
     let has_route = on_link.clone().any(|one| one.ip == spec.ip && one.prefix < 31);
-    spec.ip.is_ipv4()
-        && spec.shares_subnet
-        && (is_first || has_route)
-        && on_link.clone().any(is_own)
+    let is_source = spec.shares_subnet && has_route;
+    spec.ip.is_ipv4() && (is_first || is_source) && on_link.clone().any(is_own)
+}
+
+/// The kernel would delete the other addresses of a network together with the first one.
+fn can_move(spec: &AddressSpec, existing: &[KernelAddress]) -> bool {
+    let network = Net::of(spec.ip, spec.length());
+    let mut others = existing.iter().filter(|one| one.index == spec.index && one.ip != spec.ip);
+    others.all(|one| Net::of(one.ip, one.prefix) != network)
 }
 
 /// The kernel's reason for an error, if it gave one.
