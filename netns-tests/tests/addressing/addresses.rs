@@ -178,7 +178,7 @@ fn addresses_are_added_as_configured() -> Result {
     let (nic, vip) = of("192.168.34.85")?;
     assert_eq!(
         (nic.as_str(), &vip["prefixlen"], &vip["label"]),
-        ("eth0", &25.into(), &"eth0:vip".into())
+        ("eth0", &32.into(), &"eth0:vip".into())
     );
     let (nic, vip) = of("10.0.0.85")?;
     assert_eq!((nic.as_str(), &vip["prefixlen"]), ("eth1", &32.into()));
