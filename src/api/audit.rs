@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 use vipd_core::lease::audit::{self, Audit, Broken, Entry, Line, Noted, Period};
+use vipd_core::monitoring::status::GroupStatus;
 
 use super::summary::FORMAT;
 
@@ -30,6 +31,13 @@ pub struct AuditReport {
     pub votes: usize,
     /// The rules that were broken.
     pub violations: Vec<Violation>,
+    /// The groups about which the audit says nothing, because they have no lease. It is empty if traces
+    /// were named.
+    #[serde(default)]
+    pub without_lease: Vec<String>,
+    /// Whether the traces show that no two hosts have served at once. Without a lease, they cannot.
+    #[serde(default)]
+    pub passed: bool,
 }
 
 /// A time in which the gate of a node was open.
@@ -102,8 +110,8 @@ impl From<audit::Violation<'_>> for Violation {
 }
 
 impl AuditReport {
-    /// Compares the lines of all traces.
-    pub fn new(lines: &[Line], missing: Vec<String>) -> Self {
+    /// Compares the lines of all traces. `groups` are those of this host, if it has collected the traces.
+    pub fn new(lines: &[Line], missing: Vec<String>, groups: &[GroupStatus]) -> Self {
         let audit = Audit::new(lines);
         let mut nodes = BTreeMap::new();
         for line in lines {
@@ -114,14 +122,17 @@ impl AuditReport {
             let first = nodes.entry(line.node.clone()).or_insert(at);
             *first = at.min(*first);
         }
-        Self {
-            format: FORMAT,
-            nodes,
-            missing,
-            leases: audit.leases().map(HeldLease::from).collect(),
-            votes: audit.votes(),
-            violations: audit.violations().into_iter().map(Violation::from).collect(),
-        }
+
+        let leases: Vec<_> = audit.leases().map(HeldLease::from).collect();
+        let violations: Vec<_> = audit.violations().into_iter().map(Violation::from).collect();
+        let plain = groups.iter().filter(|group| group.lease.is_none());
+        let without_lease: Vec<_> = plain.map(|group| group.name.clone()).collect();
+
+        // The traces may be from a time in which the cluster had a lease.
+        let has_lease = groups.is_empty() || without_lease.len() < groups.len();
+        let passed = has_lease && !leases.is_empty() && violations.is_empty() && missing.is_empty();
+        let votes = audit.votes();
+        Self { format: FORMAT, nodes, missing, leases, votes, violations, without_lease, passed }
     }
 
     /// The report for people, with the verdict last.
@@ -147,12 +158,30 @@ impl AuditReport {
         out.extend(
             violations.map(|found| format!("ERROR    {}: {}\n", time(found.time), found.text)),
         );
+
+        let has_unknown =
+            !self.without_lease.is_empty() || (leases == 0 && self.missing.is_empty());
+        if has_unknown {
+            let about = if self.without_lease.is_empty() {
+                "anything".to_owned()
+            } else {
+                self.without_lease.join(", ")
+            };
+            let _ = writeln!(
+                out,
+                "UNKNOWN  Without a lease, the audit cannot tell whether two hosts served {about}.\n         \
+                 Run `vipctl events` on each node, and look for \"served at the same time\"."
+            );
+        }
+
         out += if !self.violations.is_empty() {
             "Was a running host confirmed as off? See `vipctl fence history`.\n\
              If not, report this as a bug, with the archive of `vipctl report`.\n"
-        } else if self.missing.is_empty() {
+        } else if self.passed {
             "OK       The traces show no two open gates, and no vote for two nodes.\n         \
              The epochs rose, except after nodes had lost their votes by a stop or a reboot.\n"
+        } else if self.missing.is_empty() || (has_unknown && self.leases.is_empty()) {
+            ""
         } else {
             "The audit is incomplete. Run `vipctl audit --export >FILE` as root on each node,\n\
              copy the files to one host, and run `vipctl audit FILE...` there.\n"

@@ -25,12 +25,16 @@ pub(super) async fn audit(common: &Common, args: &AuditArgs) -> Result<u8, Failu
         return Ok(exit::OK);
     }
     let mut traces: Vec<_> = args.traces.iter().map(|path| read(path)).collect();
+    let mut groups = Vec::new();
     if traces.is_empty() {
         traces.push(read(&args.state_dir));
         let status = Client::new(common.socket()).status().await?;
-        for node in
-            status.peers.iter().filter(|p| p.kind == PeerKind::Node && p.name != status.node)
-        {
+        groups = status.groups;
+
+        let has_lease = groups.iter().any(|group| group.lease.is_some());
+        let others =
+            status.peers.iter().filter(|p| p.kind == PeerKind::Node && p.name != status.node);
+        for node in others.filter(|_| has_lease) {
             let trace = run_on(&node.address.to_string(), &["vipctl", "audit", "--export"]).await;
             traces.push((node.name.clone(), trace));
         }
@@ -45,15 +49,11 @@ pub(super) async fn audit(common: &Common, args: &AuditArgs) -> Result<u8, Failu
             Err(why) => missing.push(format!("{source}: {why}")),
         }
     }
-    let report = AuditReport::new(&lines, missing);
+    let report = AuditReport::new(&lines, missing, &groups);
     let text =
         if common.json { json_line(&report) } else { report.text(&jiff::tz::TimeZone::system()) };
     print(text.as_bytes())?;
-    Ok(if report.violations.is_empty() && report.missing.is_empty() {
-        exit::OK
-    } else {
-        exit::FAILED
-    })
+    Ok(if report.passed { exit::OK } else { exit::FAILED })
 }
 
 fn read(path: &Path) -> Trace {
