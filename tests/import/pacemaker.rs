@@ -236,3 +236,23 @@ fn the_text_that_pcs_prints_gets_the_advice_to_use_cibadmin() {
         Imported::pair(text).assert_refused("cibadmin --query");
     }
 }
+
+#[test]
+fn a_clone_that_ran_only_beside_its_address_is_named() {
+    let said = |follower: &str, leader: &str| {
+        let cib = format!(
+            r#"<cib><configuration><nodes><node id="1" uname="lb1"/><node id="2" uname="lb2"/></nodes>
+            <crm_config><cluster_property_set><nvpair name="stonith-enabled" value="false"/>
+            </cluster_property_set></crm_config><resources>
+            <primitive id="ip" class="ocf" provider="heartbeat" type="IPaddr2">
+            <instance_attributes><nvpair name="ip" value="192.0.2.9"/></instance_attributes></primitive>
+            <clone id="all"><primitive id="web" class="systemd" type="nginx"/></clone></resources>
+            <constraints><rsc_colocation id="c" rsc="{follower}" with-rsc="{leader}" score="INFINITY"/>
+            </constraints></configuration></cib>"#
+        );
+        import(&cib, 2).said("note")
+    };
+    assert!(said("all", "ip").contains("now runs on every host"));
+    assert!(!said("ip", "all").contains("now runs on every host"));
+    assert!(said("ip", "all").contains("port = 443"));
+}

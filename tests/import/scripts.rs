@@ -292,3 +292,21 @@ fn smtp_alert_becomes_a_hook_that_calls_sendmail() {
                 To: a@example.org,b@example.org\nSubject: [NODE] GROUP: KIND\n";
     assert!(sent.starts_with(head) && sent.contains("\n\nREASON\n"), "{sent}");
 }
+
+#[test]
+fn the_secret_url_of_a_chat_is_in_no_file() {
+    let secret = "QUINCEQUINCEQUINCEQUINCE";
+    let command = format!("/usr/bin/curl -d text=up https://chat.example.org/hooks/{secret}");
+    let made = Imported::pair(instance(&format!("notify_master \"{command}\"")));
+
+    made.assert_said("error", "secret URL");
+    assert!(!made.file("vipd.toml").contains(secret) && !made.json.to_string().contains(secret));
+    assert!(!made.dir.path("new/allowed.lb1").exists());
+}
+
+#[test]
+fn a_timeout_that_now_counts_later_is_named() {
+    let said = |lines| Imported::pair(with_script(lines, "")).said("note");
+    assert!(said("script /bin/true\ninterval 1\ntimeout 1").contains("a script that hangs"));
+    assert!(!said("script /bin/true\ninterval 2\nfall 2").contains("a script that hangs"));
+}

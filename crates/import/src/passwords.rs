@@ -45,8 +45,27 @@ pub(super) fn has_password(argv: &[String]) -> bool {
     };
     without_secrets(&text) != text
         || words.iter().any(has_login)
+        || words.iter().any(|word| is_secret_url(word))
         || OPTIONS.iter().any(has_option)
         || (has_user && words.iter().enumerate().any(is_password))
+}
+
+/// Whether the URL of another machine seems to be its own password, as that of a chat's webhook is.
+fn is_secret_url(word: &str) -> bool {
+    const SHORTEST_TOKEN: usize = 20;
+
+    let Some((host, rest)) = word.split_once("://").and_then(|(_, url)| url.split_once(['/', '?']))
+    else {
+        return false;
+    };
+    let is_local = ["127.", "localhost", "[::1]"].iter().any(|name| host.starts_with(name));
+    let is_token = |part: &str| {
+        let is_no_word = |c: char| c.is_ascii_digit() || c.is_ascii_uppercase();
+        part.len() >= SHORTEST_TOKEN && (part.contains(is_no_word) || !part.contains(['-', '_']))
+    };
+    let mut parts = rest.split(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '-' | '_'));
+    // Whoever knows a topic of ntfy can read it.
+    !is_local && (parts.any(is_token) || host.starts_with("ntfy."))
 }
 
 #[cfg(test)]
@@ -67,6 +86,10 @@ mod tests {
             "/etc/probe --password pear",
             "/etc/probe -u me -p pear",
             "/usr/bin/clustercheck me pear",
+            "curl -d text=up https://chat.example.com/hooks/PEARPEARPEARPEARPEARPEAR",
+            "sh -c 'curl https://api.telegram.org/bot12:AAH-pear_pear-pear_pear/sendMessage'",
+            "wget -q https://hc-ping.com/5a0c1e2f-0000-4000-8000-1234567890ab",
+            "curl -d up https://ntfy.sh/pear",
         ] {
             assert!(has(command), "{command}");
         }
@@ -75,6 +98,8 @@ mod tests {
             "/etc/probe --password-file /etc/a",
             "/etc/probe -u me -p 5432",
             "curl -f http://127.0.0.1/healthz?verbose",
+            "curl -f http://192.0.2.7:8080/api/is-the-backend-still-alive",
+            "curl -f http://localhost/actuator/health/livenessStateOfTheApp",
             "pidof mysqld",
             "mysqladmin -P3306 ping",
             "/usr/bin/clustercheck",

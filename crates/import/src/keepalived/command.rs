@@ -28,8 +28,8 @@ impl Command {
         let argv = argv.take().ok_or("the command is empty, or a quote is not closed")?;
         if has_password(&argv) {
             return Err(
-                "its command contains a password, but everybody can read vipd.toml. Put the \
-                        command into a script, and import again",
+                "its command contains a password or a secret URL, but everybody can read vipd.toml. \
+                 Put the command into a script with mode 700, and import again",
             );
         }
         let is_operator = |word: &str| {

@@ -30,6 +30,7 @@ pub(super) fn complete(plan: &mut Plan, notes: &mut Notes) {
         check.set("progress", unit);
         check.limit("groups", vec![&group.name], config.groups.len());
         checks.push(("[[check]]", check));
+        notes.changed(&table.at, without_port(&group.name, unit));
 
         if config.should_drain(group) {
             table.set("graceful", GRACEFUL);
@@ -47,6 +48,14 @@ pub(super) fn complete(plan: &mut Plan, notes: &mut Notes) {
 
 fn is_tcp_proxy(product: Product) -> bool {
     !matches!(product, Product::Dns | Product::Database | Product::Unknown)
+}
+
+/// Only a host that runs the proxy could tell its ports.
+fn without_port(group: &str, unit: &str) -> String {
+    format!(
+        "{group}: a `progress` check finds a hang of {unit}. To find a closed port, too, add a line \
+         such as `port = 443` to it, with the port of your clients"
+    )
 }
 
 fn only_on_holder(group: &str, unit: &str, may_drain: bool) -> String {

@@ -153,6 +153,17 @@ impl Hook {
         self.on.contains(&On::Alert)
     }
 
+    /// Whether it is a script of the operator that is called for one of these events.
+    pub fn is_own_script_for(&self, events: &[On]) -> bool {
+        let is_own = matches!(self.what, HookKind::Run { .. }) && self.what.target() != Self::MAIL;
+        is_own && self.on.iter().any(|on| *on == On::Any || events.contains(on))
+    }
+
+    /// Whether clients may depend on it after a takeover.
+    pub fn may_start_service(&self) -> bool {
+        self.is_own_script_for(&[On::Active, On::Attached])
+    }
+
     /// Whether the hook is called for this group.
     pub fn is_about(&self, group: &str) -> bool {
         self.groups.is_empty() || self.groups.iter().any(|name| name == group)

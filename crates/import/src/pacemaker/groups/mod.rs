@@ -75,6 +75,7 @@ pub(super) fn convert(
             continue;
         }
         used.extend(&set.needed);
+        report_followers(set, resources, &constraints.colocations, notes);
         notes.enter(&first.at);
         let mut group = Table::new(&first.at, first.id);
         group.set("name", names.like(first.id));
@@ -99,6 +100,26 @@ pub(super) fn convert(
     rest.for_each(|(_, resource)| builder.without_address(resource, notes));
     let checks = builder.checks.into_iter().map(|check| ("[[check]]", check));
     groups.into_values().map(|group| ("[[group]]", group)).chain(checks).collect()
+}
+
+/// Reports the clones that ran only beside an address, because vipd runs a clone everywhere.
+fn report_followers(
+    set: &Set,
+    resources: &Resources<'_>,
+    colocations: &[Pair<'_>],
+    notes: &mut Notes,
+) {
+    for Pair { id, at, first, then, score } in colocations {
+        if *score == INFINITY && set.members.contains(&first.0) && set.needed.contains(&then.0) {
+            let text = format!(
+                "{id}: {} ran only beside the address, but now runs on every host. If it must not, or \
+                 cannot start without the address, add `run = \"active\"` to the `proxy`, and remove \
+                 `graceful`",
+                resources.all[then.0].id
+            );
+            notes.changed(at, text);
+        }
+    }
 }
 
 /// Joins the resources with a mandatory colocation. Returns the sets, and that of each resource.
