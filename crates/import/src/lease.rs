@@ -1,8 +1,9 @@
-//! Chooses the lease that replaces VRRP's timers at the end of a migration from keepalived.
+//! Chooses the lease that replaces VRRP's timers at the end of a migration from keepalived, and reports
+//! the times that change.
 
 use std::time::Duration;
 
-use vipd_formats::config::{Config, Effect, Group, Lease};
+use vipd_formats::config::{Check, Config, Effect, Group, Lease, Probe};
 
 use super::notes::{Notes, Place};
 use super::plan;
@@ -15,11 +16,8 @@ pub struct LeaseAdvice {
 }
 
 impl LeaseAdvice {
-    /// `None` if the file has fewer than three voters, or other routers in every group.
+    /// `None` if the file has other routers in every group.
     pub fn of(config: &Config) -> Option<Self> {
-        if config.voters().count() < 3 {
-            return None;
-        }
         let groups = config.groups.iter().filter(|group| group.routers.is_empty());
         groups.map(needed_term).max().map(|needed| Self { needed })
     }
@@ -67,7 +65,9 @@ fn time(time: Duration) -> String {
 }
 
 pub(super) fn report(config: &Config, at: &Place, notes: &mut Notes) {
-    if let Some(advice) = LeaseAdvice::of(config) {
+    report_hanging_scripts(config, at, notes);
+
+    if let Some(advice) = LeaseAdvice::of(config).filter(|_| config.voters().count() >= 3) {
         notes.changed(at, advice.describe());
         if config.checks.iter().any(|check| matches!(check.effect, Effect::Score(_))) {
             let text = "when a check with a weight fails on the holder, the backups run their own checks \
@@ -75,5 +75,23 @@ pub(super) fn report(config: &Config, at: &Place, notes: &mut Notes) {
                         takes over. With the lease, that happens only if it is 0.2 s quicker";
             notes.changed(at, text);
         }
+    }
+}
+
+/// keepalived fails a script at its timeout. vipd first rules out a pause of the whole host.
+fn report_hanging_scripts(config: &Config, at: &Place, notes: &mut Notes) {
+    let patience = config.longest_patience();
+    let is_quicker = |check: &&Check| {
+        matches!(check.what, Probe::Run { .. }) && check.timeout * check.fall < patience
+    };
+    let names: Vec<_> = config.checks.iter().filter(is_quicker).map(|c| c.name.as_str()).collect();
+    if !names.is_empty() {
+        let text = format!(
+            "{}: a script that hangs takes longer to move the address. It fails only after it has \
+             timed out for {}, so that a pause of the host moves nothing",
+            names.join(", "),
+            time(patience)
+        );
+        notes.changed(at, text);
     }
 }

@@ -31,10 +31,11 @@ enum Proxy {
 /// Hosts on which keepalived serves, and a client. The first host is preferred.
 struct Scene {
     machines: Vec<Machine>,
+    hosts: Vec<Host>,
     client: Host,
     monitor: ServiceMonitor,
     watch: Watch,
-    _lab: Lab,
+    lab: Lab,
 }
 
 impl Scene {
@@ -62,12 +63,51 @@ impl Scene {
         }
         let client = lab.host("client", &["192.168.34.10/24"])?;
         let monitor = ServiceMonitor::start(&client, &hosts, (VIP, ECHO), ROUND)?;
-        let scene = Self { machines, client, monitor, watch, _lab: lab };
+        let scene = Self { machines, hosts, client, monitor, watch, lab };
         scene.wait_served_by("hap1")?;
         for n in 0..count {
             scene.type_block(n, "console each");
         }
         Ok(scene)
+    }
+
+    /// Migrates both hosts of a pair, up to the last step.
+    fn migrate_pair(&self) -> Result {
+        self.type_block(1, "console first");
+        self.type_block(0, "console next");
+        self.wait_served_by("hap2")
+    }
+
+    /// Boots hap3, and lets it join. Returns what `vipctl node add` has printed.
+    fn join_third_host(&mut self) -> Result<String> {
+        let host = self.lab.host("hap3", &["192.168.34.134/24"])?;
+        self.watch.follow(&host)?;
+        let machine = unfriendly::boot(&unfriendly::root(), &host, &guide::package(self.lab.dir()));
+        machine.sh("ufw allow to 224.0.0.18; ufw allow 8112; mkdir /etc/keepalived");
+        for path in ["/etc/keepalived/notify", "/etc/keepalived/reader"] {
+            machine.copy_in(&self.machines[0].path(path), path, 0o755).expect("a script");
+        }
+        self.machines.push(machine);
+        self.hosts.push(host);
+
+        self.type_block(2, "console each");
+        self.machines[2].sh("mkdir /etc/vipd/scripts");
+        let script = self.machines[0].sh("ls /etc/vipd/scripts/*");
+        for (path, mode) in [("/etc/vipd/allowed", 0o644), (&script, 0o700)] {
+            self.machines[2].copy_in(&self.machines[0].path(path), path, mode).expect("a file");
+        }
+
+        let printed = self.type_line(0, "vipctl node add hap3 192.168.34.134");
+        let token = printed.split_whitespace().find(|word| word.starts_with("hap3@"));
+        self.type_line(2, &format!("echo {} | vipctl join", token.expect("a token")));
+        Ok(printed)
+    }
+
+    /// Cuts hap2 off, which must then give the address up.
+    fn demand_one_holder_in_a_partition(&self) -> Result {
+        self.machines.iter().for_each(|machine| drop(machine.sh("vipctl wait")));
+        self.hosts[1].cut()?;
+        self.wait_served_by("hap1")
     }
 
     fn type_line(&self, n: usize, line: &str) -> String {
@@ -216,6 +256,64 @@ fn a_pair_with_nginx_and_a_script_that_stops_keepalived() -> Result {
     assert_eq!(scene.keepalived_files(), files);
     scene.assert_one_holder();
     Ok(())
+}
+
+const ADD_WITNESS: &str = "cp /etc/vipd/vipd.toml new.toml
+    printf \"[[witness]]\\nname = \\\"hap3\\\"\\naddress = \\\"192.168.34.134\\\"\\n\" >>new.toml";
+
+#[test]
+fn a_migrated_pair_is_protected_by_a_witness() -> Result {
+    let mut scene = Scene::boot("witness", 2, Proxy::Nginx)?;
+    scene.migrate_pair()?;
+    let from = Stamp::now();
+
+    let refusal = scene.type_line(0, &format!("{ADD_WITNESS}; ! vipctl apply --yes new.toml"));
+    assert!(refusal.contains("vipctl migrate --finish"));
+    // The notify script might stop the proxy on the backup.
+    let advice = scene.machines[1].sh("vipctl migrate --finish </dev/null");
+    assert!(advice.contains("After the migration") && !advice.contains("proxy = "), "{advice}");
+
+    scene.type_line(0, &format!("{ADD_WITNESS}; vipctl apply --yes new.toml"));
+    scene.join_third_host()?;
+    scene.machines[0].sh("vipctl wait");
+    scene.monitor.assert_undisturbed("the way to the lease", "hap2", from);
+    scene.demand_one_holder_in_a_partition()
+}
+
+/// Earlier releases left the file of a pair like this.
+#[test]
+fn a_third_node_without_a_lease_names_the_command_that_brings_one() -> Result {
+    let mut scene = Scene::boot("third", 2, Proxy::Nginx)?;
+    scene.migrate_pair()?;
+    let from = Stamp::now();
+
+    assert!(scene.join_third_host()?.contains("no lease begins"));
+    scene.type_block(0, "console finish");
+    scene.monitor.assert_undisturbed("the way to the lease", "hap2", from);
+    scene.demand_one_holder_in_a_partition()
+}
+
+/// Earlier releases accepted such a witness.
+#[test]
+fn a_witness_without_a_lease_is_a_warning_until_the_migration_is_finished() -> Result {
+    let mut scene = Scene::boot("unused", 2, Proxy::Nginx)?;
+    scene.migrate_pair()?;
+    let from = Stamp::now();
+
+    for n in 0..2 {
+        scene.type_line(
+            n,
+            &format!("{ADD_WITNESS}; cp new.toml /etc/vipd/vipd.toml; vipctl reload"),
+        );
+    }
+    scene.join_third_host()?;
+    for n in 0..3 {
+        assert!(scene.type_line(n, "! vipctl status").contains("witness-unused"));
+    }
+
+    scene.type_block(0, "console finish");
+    scene.monitor.assert_undisturbed("the way to the lease", "hap2", from);
+    scene.demand_one_holder_in_a_partition()
 }
 
 #[test]

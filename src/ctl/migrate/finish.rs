@@ -26,6 +26,12 @@ use super::{confirm, ignore_signals, plan, say};
 const LIMIT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(100);
 
+const WITH_LEASE: &str =
+    "The migration is complete: a host now serves only with the votes of a majority.\n";
+const AS_PAIR: &str = "The migration is complete: both hosts run vipd, and follow the rules for two hosts. \
+    If they lose all contact, both serve, as with keepalived. A witness or a third host would prevent \
+    that: see hosts.md.\n";
+
 pub(super) async fn finish(common: &Common, args: &MigrateArgs) -> Result<u8, Failure> {
     let client = Client::new(common.socket());
     client.status().await?;
@@ -33,34 +39,66 @@ pub(super) async fn finish(common: &Common, args: &MigrateArgs) -> Result<u8, Fa
         Failure::Other(format!("{CONFIG_FILE} is missing or has mistakes. Run `vipctl check`"))
     })?;
     check_hosts(&client, &config).await?;
-    let Some(advice) = LeaseAdvice::of(&config) else {
-        return finish_without_lease(common, &client, &config).await;
-    };
-    if !config.needs_lease() {
-        let changed = edit::with_lease(&text, &advice.term()).map_err(Failure::Other)?;
-        say(common, &format!("{}.\n\n", advice.describe()));
-        let status = apply(common, args, &changed).await?;
-        if args.dry_run || status != exit::OK {
-            return Ok(status);
-        }
+
+    let has_majority = config.voters().count() >= 3 || config.needs_lease();
+    if !has_majority {
+        wait_for_pair(&client, &config).await?;
     }
-    let has_begun = |status: &Status| {
-        status.groups.iter().all(|group| group.lease.is_some() || !group.routers.is_empty())
-    };
-    wait_for(
-        &client,
-        has_begun,
-        "the lease has not begun, so two hosts may still serve if the network is cut",
-    )
-    .await?;
-    say(
-        common,
-        "The migration is complete: a host now serves only with the votes of a majority.\n",
-    );
+
+    if let Some(advice) = LeaseAdvice::of(&config) {
+        if !config.needs_lease() {
+            let status = allow_lease(common, args, &config, &text, advice).await?;
+            if args.dry_run || status != exit::OK {
+                return Ok(status);
+            }
+        }
+        if has_majority {
+            wait_for_lease(&client).await?;
+        }
+        say(common, if has_majority { WITH_LEASE } else { AS_PAIR });
+    }
+
     report_routers(common, &config);
     recommend_graceful(common, &config);
     recommend_watching(common, &config).await;
     Ok(exit::OK)
+}
+
+/// Applies a file in which three voters have a lease. Returns the exit status.
+async fn allow_lease(
+    common: &Common,
+    args: &MigrateArgs,
+    config: &Config,
+    text: &str,
+    advice: LeaseAdvice,
+) -> Result<u8, Failure> {
+    let changed = edit::with_lease(text, &advice.term()).map_err(Failure::Other)?;
+    if changed == text {
+        return Ok(exit::OK);
+    }
+
+    // In a pair, the new file changes nothing yet, so there is nothing to confirm.
+    let is_pair = config.voters().count() < 3;
+    if !is_pair {
+        say(common, &format!("{}.\n\n", advice.describe()));
+    }
+    let yes = args.yes || (is_pair && !args.dry_run);
+    apply(common, &MigrateArgs { yes, ..args.clone() }, &changed).await.map_err(|why| {
+        Failure::Other(format!(
+            "{why}\nTo make this change by hand, remove `safety = \"vrrp\"` from the groups, write \
+             `lease = \"{}\"` under [cluster], and reload each host",
+            advice.term()
+        ))
+    })
+}
+
+async fn wait_for_lease(client: &Client) -> Result<(), Failure> {
+    let has_begun = |status: &Status| {
+        status.groups.iter().all(|group| group.lease.is_some() || !group.routers.is_empty())
+    };
+    let missing = "the lease has not begun, so two hosts may still serve if the network is cut. It \
+                   begins when vipd has run on every host, also on a witness";
+    wait_for(client, has_begun, missing).await
 }
 
 /// All hosts must run vipd, and must be able to exchange files.
@@ -73,7 +111,9 @@ async fn check_hosts(client: &Client, config: &Config) -> Result<(), Failure> {
         ));
     }
     let hosts = client.files().await?;
-    let Some(silent) = hosts.iter().find(|host| host.state == FileState::NoAnswer) else {
+    // Without a lease, the nodes do not hear a witness.
+    let mut nodes = hosts.iter().filter(|host| config.node_ix(&host.name).is_some());
+    let Some(silent) = nodes.find(|host| host.state == FileState::NoAnswer) else {
         return Ok(());
     };
     Err(Failure::Other(format!(
@@ -85,11 +125,7 @@ async fn check_hosts(client: &Client, config: &Config) -> Result<(), Failure> {
     )))
 }
 
-async fn finish_without_lease(
-    common: &Common,
-    client: &Client,
-    config: &Config,
-) -> Result<u8, Failure> {
+async fn wait_for_pair(client: &Client, config: &Config) -> Result<(), Failure> {
     let is_paired = |status: &Status| {
         let others = || config.nodes.iter().filter(|node| node.name != status.node);
         let mut groups = config.groups.iter().filter(|group| group.routers.is_empty());
@@ -97,18 +133,7 @@ async fn finish_without_lease(
     };
     let missing =
         format!("the hosts exchange no heartbeats. Let UDP port {} pass between them", config.port);
-    wait_for(client, is_paired, &missing).await?;
-    if config.groups.iter().any(|group| group.routers.is_empty()) {
-        say(
-            common,
-            "The migration is complete: both hosts run vipd, and follow the rules for two hosts. If they \
-             lose all contact, both serve, as with keepalived. A witness prevents that.\n",
-        );
-    }
-    report_routers(common, config);
-    recommend_graceful(common, config);
-    recommend_watching(common, config).await;
-    Ok(exit::OK)
+    wait_for(client, is_paired, &missing).await
 }
 
 /// Shows the lines with which `vipctl init` would watch the proxy.

@@ -100,21 +100,25 @@ impl Edit {
     }
 }
 
-/// Gives the cluster a lease with this term, for all groups with plain VRRP and without `routers`.
-/// Their adverts stay as they are, so no group restarts.
+/// Lets three voters turn the lease on, as in the file of `vipctl init`, for all groups without `routers`.
+/// The adverts stay as they are, so no group restarts.
 ///
 /// # Errors
 /// The text is not TOML.
 pub fn with_lease(text: &str, term: &str) -> Result<String, String> {
     let mut file = document(text)?;
-    if let Some(cluster) = file.get_mut("cluster").and_then(Item::as_table_like_mut) {
-        set(cluster, "lease", term);
-    }
+    let mut was_plain = false;
     for group in tables(file.as_table_mut(), "group") {
         let is_plain = group.get("safety").and_then(Item::as_str) == Some("vrrp");
         if is_plain && !group.contains_key("routers") {
-            set(group, "safety", "lease");
+            group.remove("safety");
+            was_plain = true;
         }
+    }
+
+    let cluster = file.get_mut("cluster").and_then(Item::as_table_like_mut);
+    if let Some(cluster) = cluster.filter(|cluster| was_plain || !cluster.contains_key("lease")) {
+        set(cluster, "lease", term);
     }
     Ok(file.to_string())
 }
@@ -266,6 +270,20 @@ mod tests {
                     [[check]]\nnodes = [\"a\", \"b\"]\n[[hook]]\nnodes = [\"b\"]\n";
         let left = Edit::Remove { name: "b".into() }.apply(file).unwrap();
         assert!(left.ends_with("routes = []\n[[check]]\nnodes = [\"a\"]\n"), "{left}");
+    }
+
+    #[test]
+    fn a_migrated_pair_keeps_its_adverts_and_gets_a_lease_with_its_third_host() {
+        let parse = |text: &str| crate::config::parse(text).unwrap();
+        let migrated = format!("{FILE}safety = \"vrrp\"\nversion = 2\ninterval = \"1s\"\n");
+
+        let finished = with_lease(&migrated, "3700ms").unwrap();
+        assert_eq!(parse(&finished).0.groups, parse(&migrated).0.groups);
+        assert_eq!(parse(&finished).1.len(), parse(&migrated).1.len(), "a new warning");
+        assert_eq!(with_lease(&finished, "5s").unwrap(), finished);
+
+        let (three, _) = parse(&addition("hap3", "").apply(&finished).unwrap());
+        assert!(three.needs_lease() && three.lease.term.as_millis() == 3700);
     }
 
     const FILE: &str = r#"# The load balancers of the shop.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::types::Priority;
 
-use super::{Config, Diagnostic, Effect, Group, Hook, HookKind, On, Product, Run, Safety, Span};
+use super::{Config, Diagnostic, Effect, Group, Hook, On, Product, Run, Safety, Span};
 
 /// The most addresses of a file. Each one is renewed in the gate several times a second.
 const MAX_ADDRESSES: usize = 1024;
@@ -104,10 +104,7 @@ impl Config {
 }
 
 fn is_script_for_leaving(hook: &Hook, group: &Group) -> bool {
-    let is_own_script =
-        matches!(hook.what, HookKind::Run { .. }) && hook.what.target() != Hook::MAIL;
-    let is_leaving = |on: &On| matches!(on, On::Backup | On::Fault | On::Stop | On::Any);
-    is_own_script && hook.is_about(&group.name) && hook.on.iter().any(is_leaving)
+    hook.is_about(&group.name) && hook.is_own_script_for(&[On::Backup, On::Fault, On::Stop])
 }
 
 /// Warns of each key without an effect. `places` are those of the key in each group.

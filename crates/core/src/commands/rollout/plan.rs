@@ -11,6 +11,9 @@ use crate::monitoring::status::{CandidateStatus, DaemonState, GroupStatus, Statu
 use super::file::{Answer, Applied, Verdict, judge, unmoved_nodes};
 use super::report::{ApplyReport, FileOfHost, FileState, differences};
 
+/// That command also writes a `lease` that suits the adverts.
+const FOR_A_LEASE: &str = "To get a lease, run `vipctl migrate --finish`";
+
 /// A new file, and what is known before it is applied.
 #[derive(Debug)]
 pub struct Plan<'a> {
@@ -36,6 +39,14 @@ impl Plan<'_> {
     /// # Errors
     /// Why the file cannot be applied.
     pub fn report(&self, offered: &Applied) -> Result<ApplyReport, String> {
+        if self.new.witnesses.len() > self.old.witnesses.len() && !self.new.needs_lease() {
+            return Err(format!(
+                "a witness would have no effect, because no group has a lease: two hosts would still \
+                 serve while the network between them is cut. Nothing was changed. {FOR_A_LEASE} first, \
+                 and then add the witness to a new copy of the file"
+            ));
+        }
+
         let nodes = self.hosts.iter().map(|host| self.prospect(host, offered));
         let hosts: Vec<_> = nodes.chain(self.witnesses()).collect();
         let failed = hosts.iter().filter(|host| host.state == FileState::Failed);
@@ -322,9 +333,34 @@ pub fn costs(old: &Config, new: &Config) -> Vec<String> {
             ));
         }
     }
+    costs.extend(missing_lease(old, new));
+    costs.extend(new.groups.iter().filter_map(|group| preemption_by_new_node(old, new, group)));
     costs.extend(new_sessions(old, new));
     costs.extend(new_elastic_ips(old, new));
     costs
+}
+
+/// Says so if a further node does not bring the lease that one would expect.
+fn missing_lease(old: &Config, new: &Config) -> Option<String> {
+    let has_grown = new.nodes.len() > old.nodes.len() && new.voters().count() >= 3;
+    let could_have_lease = new.groups.iter().any(|group| group.routers.is_empty());
+    (has_grown && could_have_lease && !new.needs_lease()).then(|| {
+        format!(
+            "no lease begins, because the file has `safety = \"vrrp\"`: two hosts still serve while \
+             the network between them is cut. {FOR_A_LEASE} afterwards"
+        )
+    })
+}
+
+/// Says so if a new node takes a group from whichever host has it.
+fn preemption_by_new_node(old: &Config, new: &Config, group: &config::Group) -> Option<String> {
+    let ranked = || new.nodes.iter().zip(&group.priorities);
+    let (best, highest) = ranked().max_by_key(|(_, priority)| **priority)?;
+    let is_alone = ranked().filter(|(_, priority)| *priority == highest).count() == 1;
+    (group.preempt && is_alone && old.node_ix(&best.name).is_none()).then(|| {
+        let fate = fate_of_connections(new.graceful(group).seconds());
+        format!("{} moves to {}, which has the highest priority: {fate}", group.name, best.name)
+    })
 }
 
 /// Names the groups with a new Elastic IP. Only each host can find out whether it has room for one.

@@ -77,9 +77,14 @@ fn unused_lease(file: &FileKeys) -> Option<Diagnostic> {
     if file.groups.iter().any(|group| safety(file, group).is_leased()) {
         return None;
     }
-    let agrees = |patience: Duration| (patience / 3 * 2..=patience).contains(&lease.value);
-    let group = file.groups.iter().find(|group| !agrees(patience(file, group)))?;
+    let group = file.groups.iter().max_by_key(|group| patience(file, group))?;
     let patience = patience(file, group);
+    // The lowest priority waits for four adverts.
+    let agreeing = (patience / 3 * 2).min(Lease::LONGEST)..=patience * 4 / 3;
+    if agreeing.contains(&lease.value) {
+        return None;
+    }
+
     let help = if patience < lease.value {
         let step = if group.version.is(&Version::V2) { 1000 } else { 10 };
         let millis = lease.value.as_millis().div_ceil(3).next_multiple_of(step);

@@ -280,9 +280,6 @@ fn too_many_groups(file: &FileKeys, found: &mut Vec<Diagnostic>) {
 
 /// Finds lease settings that no group uses.
 fn unused_settings(file: &FileKeys, found: &mut Vec<Diagnostic>) {
-    let witness = file.witnesses.first().map(|w| (&w.at, "this witness is not used"));
-    let queue = file.cluster.as_ref().and_then(|c| c.queue_time.given());
-    let queue = queue.map(|t| (&t.at, "`queue-time` has no effect"));
     let paths =
         voters(file).into_iter().filter_map(|v| v.paths.given()).find(|p| !p.value.is_empty());
     if let Some(paths) = paths
@@ -293,8 +290,18 @@ fn unused_settings(file: &FileKeys, found: &mut Vec<Diagnostic>) {
             .help("write `secret` under [cluster], or remove this");
         found.push(d);
     }
-    for (at, message) in [witness, queue].into_iter().flatten() {
-        let d = Diagnostic::warning(at.clone(), message)
+    if let Some(witness) = file.witnesses.first() {
+        let d = Diagnostic::warning(witness.at.clone(), "this witness is not used")
+            .label("no group uses a lease, so two hosts serve if the network is cut")
+            .help(
+                "remove `safety = \"vrrp\"` from the groups and write a `lease` under [cluster], as \
+                 `vipctl migrate --finish` does on a running cluster; or remove this",
+            );
+        found.push(d);
+    }
+    if let Some(time) = file.cluster.as_ref().and_then(|c| c.queue_time.given()) {
+        let d = time
+            .warning("`queue-time` has no effect")
             .label("no group uses a lease")
             .help("write `safety = \"lease\"` in a group, or remove this");
         found.push(d);
