@@ -8,7 +8,7 @@ use vipd_core::monitoring::status::Status;
 pub(super) fn warn_of_holders(status: &Status) {
     for group in &status.groups {
         for condition in status.conditions.iter().chain(&group.conditions) {
-            if condition.is_flaw() && condition.is_about_holder(status, group) {
+            if condition.name.is_flaw() && condition.is_about_holder(status, group) {
                 // A closed stderr must not fail a move that has happened.
                 let _ = writeln!(io::stderr(), "warning: {}", condition.text);
             }

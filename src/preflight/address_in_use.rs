@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use vipd_formats::config::{Config, Probe};
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
+use vipd_formats::config::{Config, Group, Probe};
 use vipd_linux::check::Prober;
 use vipd_linux::check::neighbour::owner;
 use vipd_linux::net::vrf;
@@ -26,9 +27,18 @@ pub(crate) async fn answer(ip: IpAddr) -> Option<String> {
     Prober::new(&Probe::Neighbour(ip)).probe(LIMIT).await.ok()
 }
 
-/// A warning for each address that `new` adds, and for which a machine answers.
+/// A warning for each address that `new` adds, and that is probably mistyped or already in use.
 pub(crate) async fn warnings(old: &Config, new: &Config) -> Vec<String> {
     let ask = async |ip: IpAddr| {
+        let is_routed =
+            |group: &Group| group.is_routed() && group.addresses.iter().any(|a| a.ip == ip);
+        if !new.groups.iter().any(is_routed) && is_in_own_network(ip) == Some(false) {
+            return Some(format!(
+                "{ip} is in no network of this host. Unless a router sends its clients here, they get \
+                 no answer: check it for a typing error"
+            ));
+        }
+
         let found = answer(ip).await?;
         Some(format!(
             "a new address is in use: {found}. Remove it from that machine first, or clients reach \
@@ -41,6 +51,24 @@ pub(crate) async fn warnings(old: &Config, new: &Config) -> Vec<String> {
         .into_iter()
         .flatten()
         .collect()
+}
+
+/// `None` if the interfaces cannot be listed.
+fn is_in_own_network(ip: IpAddr) -> Option<bool> {
+    let contains = |own: &InterfaceAddress| {
+        let (address, mask) = (own.address?, own.netmask?);
+        Some(match ip {
+            IpAddr::V4(ip) => {
+                let mask = mask.as_sockaddr_in()?.ip();
+                ip & mask == address.as_sockaddr_in()?.ip() & mask
+            }
+            IpAddr::V6(ip) => {
+                let mask = mask.as_sockaddr_in6()?.ip();
+                ip & mask == address.as_sockaddr_in6()?.ip() & mask
+            }
+        })
+    };
+    Some(getifaddrs().ok()?.any(|own| contains(&own) == Some(true)))
 }
 
 /// On a node, the virtual addresses for which a machine answers that is not in the file.

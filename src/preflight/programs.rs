@@ -1,17 +1,19 @@
 //! Tests the programs that vipd runs: hooks, checks, proxies and the agents of clouds.
 
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use vipd_formats::config::{Config, Hook, HookKind, Probe, ProxyKind, Script};
 use vipd_formats::types::{Named as _, named};
-use vipd_linux::attach;
 use vipd_linux::process::root;
 use vipd_linux::process::root::list::List;
 use vipd_linux::process::spawn;
 use vipd_linux::system::rights::DAEMON;
 use vipd_linux::system::trust::{self, Distrust, Flaw};
+use vipd_linux::{attach, hook};
 
-use super::{Diagnosis, Preflight, Purpose, Verdict};
+use super::{Diagnosis, Preflight, Purpose, Verdict, sandbox};
 
 /// The name of the test that compares the scripts with root's list.
 pub(crate) const UNLISTED: &str = "script";
@@ -94,12 +96,53 @@ impl Program<'_> {
             }
             // vipd runs a proxy whoever could change it.
             Err(Distrust::Unsafe {
-                why: Flaw::Owner(_) | Flaw::Everybody(_) | Flaw::Group(..),
+                why: Flaw::Owner(_) | Flaw::Everybody(_) | Flaw::Group(..) | Flaw::DirectoryOfOthers,
                 ..
             }) if kind == Kind::Proxy => return None,
             Err(why) => (refused, format!("vipd would refuse to run it: {why}")),
         };
         Some(self.result(verdict, &text))
+    }
+}
+
+/// Why the daemon, which calls this, could not have a hook run now. `lines` are those that the hook needs
+/// in root's list.
+pub(crate) fn why_hook_is_refused(hook: &Hook, lines: Vec<Script>) -> Option<String> {
+    let HookKind::Run { argv, user } = &hook.what else { return None };
+    let path = Path::new(argv.first()?);
+    let Some(user) = user.as_deref().filter(|user| spawn::is_out_of_reach(user)) else {
+        let refusal = hook::check_script(path, user.as_deref()).err();
+        return refusal.or_else(|| sandbox::why_closed(path));
+    };
+
+    let script = lines.first()?.clone();
+    if let Some(why) = List::refusals(lines).into_iter().next() {
+        return Some(why);
+    }
+    if trust::uid(user).is_none() {
+        return Some(format!("this host has no user {user}"));
+    }
+    // Root sees more than the daemon does in its sandbox.
+    match root::scripts::check_files(&script).err()? {
+        Distrust::Unsafe { why: Flaw::Unreadable(_), .. } => None,
+        Distrust::Missing(path) if sandbox::hidden_directory(&path).is_some() => None,
+        why @ Distrust::Missing(_) => Some(why.to_string()),
+        why @ Distrust::Unsafe { .. } => Some(format!("refused: {why}")),
+    }
+}
+
+/// Why the program of a proxy could not be run. vipd runs it whoever could change it.
+pub(crate) fn why_not_executable(program: &str) -> Option<String> {
+    let path = Path::new(program);
+    if !path.is_absolute() || sandbox::hidden_directory(path).is_some() {
+        return None;
+    }
+    match std::fs::metadata(path) {
+        Ok(about) if about.mode() & 0o111 == 0 => Some(format!("{program} may not be executed")),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            Some(format!("{program} is not there"))
+        }
+        Ok(_) | Err(_) => None,
     }
 }
 

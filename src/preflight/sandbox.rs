@@ -16,6 +16,8 @@ use super::{Diagnosis, Preflight, Purpose, Verdict};
 const COMMANDS: &str = "vipd-commands";
 /// What `ProtectHome=` and `TemporaryFileSystem=` of the units hide.
 const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
+/// The settings of a drop-in that give programs further rights.
+const RIGHTS: [&str; 5] = ["User", "Group", "Supplementary", "Ambient", "SystemCall"];
 /// Programs that send signals to other users or change their own user, which the sandbox forbids.
 const PRIVILEGED: [&str; 6] = ["killall", "pkill", "ping", "arping", "sudo", "runuser"];
 
@@ -33,7 +35,7 @@ pub(super) fn run_tests(tests: &Preflight, config: &Config) -> Vec<Diagnosis> {
             hidden(path, if stops_start { Verdict::Error } else { verdict })
         }));
     }
-    if !is_changed(COMMANDS, &["User", "Group", "Supplementary", "Ambient", "SystemCall"]) {
+    if !is_changed(COMMANDS, &RIGHTS) {
         found.extend(confined(config).filter_map(|program| lacks_rights(&program, verdict)));
     }
     found
@@ -81,9 +83,14 @@ fn paths(config: &Config) -> Vec<PathBuf> {
     all
 }
 
-fn hidden(path: &Path, verdict: Verdict) -> Option<Diagnosis> {
+/// The directory that the sandbox hides, if the path or its link leads there.
+pub(super) fn hidden_directory(path: &Path) -> Option<&'static str> {
     let target = fs::canonicalize(path).or_else(|_| fs::read_link(path)).unwrap_or_default();
-    let dir = HIDDEN.iter().find(|dir| path.starts_with(dir) || target.starts_with(dir))?;
+    HIDDEN.into_iter().find(|dir| path.starts_with(dir) || target.starts_with(dir))
+}
+
+fn hidden(path: &Path, verdict: Verdict) -> Option<Diagnosis> {
+    let dir = hidden_directory(path)?;
     let text = format!("vipd cannot see {}, because its sandbox hides {dir}", path.display());
     let fix = "use another place, such as /etc/vipd, /usr/local/bin or /run";
     Some(Diagnosis::new("sandbox", verdict, text).fix(fix))
@@ -108,6 +115,17 @@ fn lacks_rights(program: &Program<'_>, verdict: Verdict) -> Option<Diagnosis> {
     let text = format!("it seems to run `{name}`, which fails in the sandbox, as user {COMMANDS}");
     let fix = "set `user = \"root\"`; for a check, `unit`, `process` or `ping` needs no script";
     Some(program.result(Verdict::Warning, &text).fix(fix))
+}
+
+/// For the daemon: why the user of commands may not run a program.
+pub(super) fn why_closed(program: &Path) -> Option<String> {
+    if !commands::are_sandboxed() || image::is_inside() {
+        return None;
+    }
+    let path = fs::canonicalize(program).ok()?;
+    let closed = path.ancestors().find(|part| is_closed(part))?;
+    (!is_changed(COMMANDS, &RIGHTS))
+        .then(|| format!("it runs as user {COMMANDS}, who may not use {}", closed.display()))
 }
 
 /// Whether the user of commands can certainly not enter or execute this.

@@ -101,9 +101,15 @@ fn secret_file(
     let shown = path.display();
     match read {
         Ok(true) => {
-            let then = if public == Verdict::Error { ", so vipd refuses it" } else { "" };
-            Diagnosis::new(name, public, format!("{shown}: everybody can read it{then}"))
-                .fix(format!("`chmod o= {shown}`"))
+            let text = format!("{shown}: everybody can read it");
+            if public == Verdict::Error {
+                let text = format!("{text}, so vipd refuses it");
+                return Diagnosis::bad(name, text).fix(format!("`chmod o= {shown}`"));
+            }
+            // vipd may be reading it as one of those users.
+            let command = image::share_command(shown);
+            Diagnosis::new(name, public, text)
+                .fix(format!("{command}. If another program needs that file, do this to a copy"))
         }
         Ok(false) => Diagnosis::good(name, shown.to_string()),
         Err(why) if path.exists() => {

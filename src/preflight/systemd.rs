@@ -96,7 +96,7 @@ async fn unit_access(unit: &str, unknown: Verdict) -> Diagnosis {
                 "let vipd run the proxy itself: write `command` instead of `unit` in `proxy`",
             );
         }
-        Unmanageable::Missing | Unmanageable::NoAnswer(_) => unknown,
+        Unmanageable::Missing | Unmanageable::Masked | Unmanageable::NoAnswer(_) => unknown,
         Unmanageable::NotListed(_) | Unmanageable::NoHelper(_) | Unmanageable::Refused(_) => {
             Verdict::Error
         }

@@ -11,7 +11,7 @@ use vipd_core::monitoring::message::Name;
 use vipd_core::monitoring::status::Status;
 use vipd_formats::config::{Config, lint, same_host};
 use vipd_linux::process::program;
-use vipd_linux::system::file;
+use vipd_linux::system::{autostart, file};
 
 use crate::api::summary::{Level, Problem, Summary};
 use crate::daemon::kernel::gatekeeper;
@@ -20,8 +20,9 @@ use crate::setup::instance;
 use super::{Diagnosis, Verdict};
 
 /// Problems of vipd for which doctor has tests of its own.
-const FOUND_ELSEWHERE: [Name; 11] = [
+const FOUND_ELSEWHERE: [Name; 12] = [
     Name::CannotRestart,
+    Name::NotEnabled,
     Name::VoterRefused,
     Name::VoterSilent,
     Name::NeverHeardPeer,
@@ -66,17 +67,11 @@ fn keepalived(config: &Config) -> Option<Diagnosis> {
     }
     let path = Path::new("/etc/keepalived/keepalived.conf");
     let text = file::read_text(path, file::STATE).ok()?;
-    let ip = virtual_address(config, &text).filter(|_| starts_at_boot("keepalived.service"))?;
+    let ip =
+        virtual_address(config, &text).filter(|_| autostart::is_enabled("keepalived.service"))?;
     let text =
         format!("keepalived starts at boot, and also has {ip}: then two hosts may answer clients");
     Some(Diagnosis::bad("network", text).fix("`systemctl disable keepalived`"))
-}
-
-/// Whether systemd starts a unit at boot.
-fn starts_at_boot(unit: &str) -> bool {
-    let targets = std::fs::read_dir("/etc/systemd/system").into_iter().flatten().flatten();
-    let mut targets = targets.filter(|dir| dir.path().extension().is_some_and(|e| e == "wants"));
-    targets.any(|target| target.path().join(unit).is_symlink())
 }
 
 /// Whether the vipd of the package does not start at boot.
@@ -84,7 +79,7 @@ fn not_enabled() -> Option<Diagnosis> {
     let is_installed = Path::new("/usr/lib/systemd/system/vipd.service").exists();
     let text = "vipd does not start at boot: after a reboot, this host cannot take over".to_owned();
     let result = Diagnosis::new("vipd", Verdict::Warning, text).fix("`systemctl enable vipd`");
-    (is_installed && !starts_at_boot("vipd.service")).then_some(result)
+    (is_installed && !autostart::is_enabled("vipd.service")).then_some(result)
 }
 
 /// The content of these files, and of the files in these directories, including networkd's drop-ins.
@@ -277,7 +272,7 @@ fn binds(
     (count > 0).then(|| {
         Diagnosis::bad("proxy", text).fix(
             "add `transparent` to that `bind`, or leave the address out; or `sysctl -w \
-             net.ipv4.ip_nonlocal_bind=1`",
+             net.ipv4.ip_nonlocal_bind=1`, and set that in /etc/sysctl.d, too",
         )
     })
 }

@@ -216,7 +216,7 @@ fn firewall_results(config: &Config, facts: &Facts, status: Option<&Status>) -> 
         let text = format!("the firewall of this host drops VRRP (IP protocol 112) from {vrrp}");
         results.push(Diagnosis::bad("firewall", text).fix(
             "let it in: `ip protocol 112 accept` in the input chain of nftables, or `firewall-cmd \
-             --add-protocol=vrrp`; with ufw, `ufw allow from ADDRESS to 224.0.0.18` for each host, and for \
+             --add-protocol=vrrp`, and again with `--permanent`; with ufw, `ufw allow from ADDRESS to 224.0.0.18` for each host, and for \
              unicast the same without `to 224.0.0.18`",
         ));
     }
@@ -224,7 +224,7 @@ fn firewall_results(config: &Config, facts: &Facts, status: Option<&Status>) -> 
         let text = format!("the firewall of this host drops UDP port {port} from {voters}{unless}");
         results.push(Diagnosis::new("firewall", verdict, text).fix(format!(
             "let it in from the other hosts: `ip saddr {{ ... }} udp dport {port} accept` in the \
-             input chain of nftables, or `firewall-cmd --add-port={port}/udp`; \
+             input chain of nftables, or `firewall-cmd --add-port={port}/udp`, and again with `--permanent`; \
              with ufw, `ufw allow proto udp from ADDRESS to any port \
              {port}` for each host"
         )));

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use vipd_formats::config::{Check, Config, Group, Probe};
+use vipd_formats::config::{Check, Config, Group, On, Probe};
 use vipd_linux::net::sockdiag;
 use vipd_linux::process::root::list::List;
 
@@ -18,17 +18,29 @@ pub(crate) const ADVICE: &str = "\
 # answers: `web-server`, `http`, `dns`, `postgresql` or a script (`run`).
 web-server = \"127.0.0.1:80\"";
 
+/// A `proxy` or a check would work against scripts that start and stop the service.
+const BESIDE_SCRIPTS: &str = "see \"After the migration\" in migrate.md, because the lines to add depend \
+                              on whether your notify scripts start or stop the service";
+
+fn has_notify_script(config: &Config, group: &Group) -> bool {
+    let mut hooks = config.hooks.iter().filter(|hook| hook.is_about(&group.name));
+    hooks.any(|hook| hook.is_own_script_for(&[On::Active, On::Backup, On::Fault]))
+}
+
 /// A warning if a group has neither a proxy nor a check.
 pub(super) fn nothing_watched(config: &Config) -> Option<Diagnosis> {
-    let groups = config.groups.iter().filter(|group| !config.watches(group));
-    let names: Vec<_> = groups.map(|group| group.name.as_str()).collect();
+    let groups: Vec<_> = config.groups.iter().filter(|group| !config.watches(group)).collect();
+    let names: Vec<_> = groups.iter().map(|group| group.name.as_str()).collect();
     let text = format!(
         "nothing is watched for {}: if the service fails, its host keeps the address, and clients \
          get no answer",
         names.join(" and ")
     );
-    let fix = "give the group a `proxy`, such as `proxy = { unit = \"nginx.service\" }`, or add a \
-               `[[check]]`";
+    let fix = if groups.iter().any(|group| has_notify_script(config, group)) {
+        BESIDE_SCRIPTS
+    } else {
+        "give the group a `proxy`, such as `proxy = { unit = \"nginx.service\" }`, or add a `[[check]]`"
+    };
     (!names.is_empty()).then(|| Diagnosis::new("check", Verdict::Warning, text).fix(fix))
 }
 
@@ -68,9 +80,16 @@ pub(crate) async fn unmanaged_proxy(config: &Config) -> Option<String> {
             continue;
         }
 
+        let lack = format!(
+            "vipd does not restart {unit}, and only your own checks would notice that it hangs"
+        );
+        if has_notify_script(config, group) {
+            return Some(format!("{lack}. To change that, {BESIDE_SCRIPTS}.\n"));
+        }
+
         let mut text = format!(
-            "vipd does not restart {unit}, and only your own checks would notice that it hangs. If it \
-             serves the group {0}, add `proxy = {{ unit = \"{unit}\" }}` to that group",
+            "{lack}. Changing that cuts the connections once. If it serves the group {0}, add \
+             `proxy = {{ unit = \"{unit}\" }}` to that group",
             group.name
         );
         let checks = propose(&service, address).await;

@@ -10,7 +10,7 @@ use crate::ctl::failure::{Failure, cannot};
 use crate::ctl::mail::is_address;
 use crate::ctl::terminal::print;
 
-const ADAPTIVE_CARD: &str = r#"{"type": "message", "attachments": [{"contentType": "application/vnd.microsoft.card.adaptive", "content": {"type": "AdaptiveCard", "version": "1.2", "body": [{"type": "TextBlock", "wrap": true, "text": "${text}"}]}}]}"#;
+const ADAPTIVE_CARD: &str = r#"{"type": "message", "attachments": [{"contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": {"$schema": "http://adaptivecards.io/schemas/adaptive-card.json", "type": "AdaptiveCard", "version": "1.2", "body": [{"type": "TextBlock", "wrap": true, "text": "${text}"}]}}]}"#;
 
 /// The end of the file, for the values of `--alert`.
 pub(super) fn hooks(targets: &[String]) -> Result<String, Failure> {

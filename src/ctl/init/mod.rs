@@ -152,7 +152,9 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
 fn refuse_second_file(common: &Common, file: &Path) -> Result<(), Failure> {
     if file.exists() {
         return Err(Failure::Other(format!(
-            "{} already exists. Edit it, or move it away first",
+            "{} already exists. Edit it, or move it away first. To complete an interrupted `vipctl init \
+             --start`, run `systemctl enable --now vipd`, and `vipctl node add NAME ADDRESS` for each \
+             other host",
             file.display()
         )));
     }

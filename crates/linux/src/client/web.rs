@@ -1,4 +1,4 @@
-//! Connects to a webhook as curl would: through the web proxy that the environment names, and to
+//! Connects to a webhook: through the web proxy that the environment names, and to
 //! whichever address of its name answers. Health checks never come this way.
 
 use std::error::Error;
@@ -46,7 +46,10 @@ pub(crate) async fn connect(
     } else {
         let connected = connector.call(url.uri().clone()).await;
         connected
-            .map_err(|e| format!("cannot connect to {}: {}", url.endpoint(), cause(&e)))?
+            .map_err(|e| {
+                let hint = unreadable_proxy(url).unwrap_or_default();
+                format!("cannot connect to {}: {}{hint}", url.endpoint(), cause(&e))
+            })?
             .into_inner()
     };
 
@@ -61,6 +64,19 @@ pub(crate) async fn connect(
         target: prefix + url.path(),
         proxy_login: proxy.and_then(|proxy| proxy.basic_auth().cloned()),
     })
+}
+
+/// The end of a message if a variable names no usable proxy. Its value may have a password.
+fn unreadable_proxy(url: &Url) -> Option<String> {
+    let is_unreadable = |name: &String| {
+        let value = std::env::var(name).unwrap_or_default();
+        !value.is_empty() && Matcher::builder().all(value).build().intercept(url.uri()).is_none()
+    };
+    let own = if url.is_secure() { "https_proxy" } else { "http_proxy" };
+    let mut names =
+        [own, "all_proxy"].into_iter().flat_map(|name| [name.to_owned(), name.to_uppercase()]);
+    let name = names.find(is_unreadable)?;
+    Some(format!(" ({name} is ignored, because it is no URL: write special characters as %XX)"))
 }
 
 /// Connects to a web proxy, and for a secure URL through it.

@@ -29,6 +29,7 @@ fn describe(path: &Path, distrust: Distrust) -> String {
         Flaw::Owner(_) => "its owner, which is neither root nor vipd's user",
         Flaw::Everybody(_) => "everybody",
         Flaw::Group(..) => "its group",
+        Flaw::DirectoryOfOthers => "another user",
         Flaw::NotAFile | Flaw::NotExecutable => return "is not executable".to_owned(),
         Flaw::TooManyLinks | Flaw::Unreadable(_) => return why.to_string(),
     };

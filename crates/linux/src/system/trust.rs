@@ -9,6 +9,8 @@ use std::path::{Component, Path, PathBuf};
 /// The most symbolic links that are followed.
 const MAX_LINKS: usize = 40;
 const STICKY: u32 = 0o1000;
+/// No other user needs to own or to change a directory below these.
+const OF_ROOT: [&str; 2] = ["/etc", "/usr"];
 
 /// Why a program is not run.
 #[derive(Debug, thiserror::Error)]
@@ -38,6 +40,12 @@ pub enum Flaw {
     /// A group may write to it.
     #[error("group {0} may write to it (mode {1:04o}): run `chmod go-w`")]
     Group(u32, u32),
+    /// It is a directory in which others work, such as a home, so it must keep its owner and its mode.
+    #[error(
+        "another user could replace files in this directory: copy the file to /usr/local/bin as \
+         root, and use that copy"
+    )]
+    DirectoryOfOthers,
     /// It is not a file.
     #[error("is not a file: name the program itself")]
     NotAFile,
@@ -95,8 +103,10 @@ pub fn check_file(file: &Path, owners: &[u32]) -> Result<PathBuf, Distrust> {
                 refuse(e.into())
             }
         })?;
+        let is_for_others = meta.is_dir() && !OF_ROOT.iter().any(|top| at.starts_with(top));
+        let changeable = |why| refuse(if is_for_others { Flaw::DirectoryOfOthers } else { why });
         if meta.uid() != 0 && !owners.contains(&meta.uid()) {
-            return Err(refuse(Flaw::Owner(meta.uid())));
+            return Err(changeable(Flaw::Owner(meta.uid())));
         }
         if meta.is_symlink() {
             links += 1;
@@ -112,7 +122,7 @@ pub fn check_file(file: &Path, owners: &[u32]) -> Result<PathBuf, Distrust> {
             remaining.extend(parts(&to));
             continue;
         }
-        check_mode(&meta).map_err(refuse)?;
+        check_mode(&meta).map_err(changeable)?;
         is_file = meta.is_file();
     }
     if is_file { Ok(at) } else { Err(Distrust::Unsafe { path: at, why: Flaw::NotAFile }) }
@@ -180,8 +190,8 @@ mod tests {
         for (path, mode, expected) in [
             (&script, 0o757, "everybody may write to it (mode 0757)"),
             (&script, 0o644, "may not be executed"),
-            (&dir, 0o777, "everybody"),
-            (&top.join("a"), 0o777, "everybody"),
+            (&dir, 0o777, "copy the file"),
+            (&top.join("a"), 0o777, "copy the file"),
         ] {
             let why = refused(path, mode);
             assert!(why.contains(expected) && why.contains(&*path.to_string_lossy()), "{why}");
