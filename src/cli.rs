@@ -404,7 +404,7 @@ pub enum Command {
     Fence(FenceArgs),
     /// Reload the configuration; an invalid file changes nothing
     Reload {
-        /// Also apply a file that gives up the lease
+        /// Also apply a file that gives up the lease, or keys that another host does not have
         ///
         /// Until all hosts have the new file, two of them may serve the same address, or none.
         #[arg(short, long)]

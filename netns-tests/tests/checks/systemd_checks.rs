@@ -151,7 +151,7 @@ fn without_d_bus_the_service_reports_that_and_keeps_the_address() {
     host.sh("ip link add eth0 type veth peer name far; ip link set far up; ip link set eth0 up");
     host.sh("ip address add 192.0.2.1/24 dev eth0");
     host.sh("systemctl disable haproxy.service; systemctl restart good.service haproxy.service");
-    host.sh("systemctl start vipd.service || { journalctl -u vipd --no-pager; exit 1; }");
+    host.sh("systemctl enable --now vipd.service || { journalctl -u vipd --no-pager; exit 1; }");
     host.wait_until("ip -o address | grep -q ' 192.0.2.100/'");
     host.wait_until("vipctl status --all --json | grep -q '\"verdict\": *true'");
     let haproxy = host.sh("systemctl show -P MainPID haproxy.service");

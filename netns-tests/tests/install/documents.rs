@@ -243,7 +243,7 @@ fn reloads_of_haproxy_move_nothing_with_the_documented_check_of_its_socket() -> 
             "printf 'backend back\n server a 127.0.0.1:{PORT} check\n server b 127.0.0.2:{PORT} check\n' \
              >>/etc/haproxy/haproxy.cfg; systemctl restart haproxy
              systemd-sysusers; usermod -a -G haproxy vipd; systemctl daemon-reload
-             umask 077; echo {KEY} >/etc/vipd/secret; chown vipd /etc/vipd/secret; systemctl start vipd"
+             umask 077; echo {KEY} >/etc/vipd/secret; chown vipd /etc/vipd/secret; systemctl enable --now vipd"
         ));
     }
     (0..3).try_for_each(|n| scene.wait_well(n))?;

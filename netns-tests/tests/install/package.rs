@@ -169,7 +169,7 @@ fn the_package_moves_people_out_of_the_group_that_can_read_the_key() -> Result {
     assert_eq!(machine.sh("dpkg-query -W -f '${Version}' vipd"), vipd::cli::VERSION);
 
     machine.sh("vipctl init --address 192.168.34.85 hap2=192.168.34.133; \
-                chown root:vipd /etc/vipd/secret; chmod 640 /etc/vipd/secret; systemctl start vipd");
+                chown root:vipd /etc/vipd/secret; chmod 640 /etc/vipd/secret; systemctl enable --now vipd");
     machine.wait_until("runuser -u alice -- vipctl status --json | grep -q hap2");
     for user in ["alice", "bob", "nagios"] {
         machine.sh(&format!("runuser -u {user} -- vipctl reload"));

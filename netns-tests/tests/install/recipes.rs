@@ -69,7 +69,7 @@ impl Cluster {
         for machine in &machines {
             machine.copy_in(&machines[WEB1].path(KEY), KEY, 0o600).expect("a copy of the key");
             write(machine, "/etc/vipd/vipd.toml", file);
-            machine.sh("systemctl start vipd");
+            machine.sh("systemctl enable --now vipd");
         }
         Ok(Self { machines, hosts, client, _lab: lab })
     }

@@ -134,3 +134,25 @@ fn a_broken_disk_and_a_missing_default_route_show_on_every_host() -> Result {
     site.wait_for_status("no default route for IPv4, but hap1 has one")?;
     site.wait_for_status("disk-failing")
 }
+
+#[test]
+fn a_join_and_ten_applies_send_nothing() -> Result {
+    let mut site = Site::with_options("alert-planned", 2, SETUP, ALERTS)?;
+    site.add_host(SETUP)?;
+    let [first, _, third] = &site.machines[..] else { panic!("three hosts") };
+
+    let token = first.sh("vipctl node add hap3 192.168.34.134 | grep -o 'hap3@.*'");
+    third.sh(&format!("echo {token} | vipctl join --yes; vipctl wait"));
+    assert!(!site.status(2).contains("host-removed"));
+    first.sh("for n in $(seq 10); do
+                  sed \"s/^graceful.*/graceful = '${n}s'/\" /etc/vipd/vipd.toml >new; vipctl apply --yes new
+              done; vipctl wait");
+
+    // Whatever these steps had raised would come before this alert.
+    let backup = (site.holder().expect("a holder") + 1) % 3;
+    site.machines[backup].sh("systemctl stop nginx");
+    site.wait_for_posts("WARNING")?;
+    let all = site.wait_for_posts("")?;
+    assert!(all.len() == 1 && all[0].contains("nginx.service was stopped"), "{all:?}");
+    Ok(())
+}

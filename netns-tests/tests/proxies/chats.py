@@ -39,10 +39,16 @@ def discord(body, _query):
 
 
 def teams(body, _query):
-    (attachment,) = json.loads(body)["attachments"]
+    message = json.loads(body)
+    (attachment,) = message["attachments"]
+    card = attachment["content"]
+    if message["type"] != "message" or "contentUrl" not in attachment:
+        raise ValueError("a required field is missing")
     if attachment["contentType"] != "application/vnd.microsoft.card.adaptive":
         raise ValueError("no card")
-    return attachment["content"]["body"][0]["text"]
+    if card["type"] != "AdaptiveCard" or not {"$schema", "version"} <= set(card):
+        raise ValueError("a field of the card is missing")
+    return card["body"][0]["text"]
 
 
 def google_chat(body, _query):

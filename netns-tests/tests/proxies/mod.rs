@@ -10,6 +10,7 @@ mod leaving;
 mod many_interfaces;
 mod proxy;
 mod proxy_supervision;
+mod readiness;
 mod service_proxy;
 mod serving;
 mod sessions;

@@ -47,7 +47,7 @@ fn machine(name: &str, namespace: &str) -> nspawn::Host {
         .unwrap_or_else(|e| panic!("{e}"));
     host.sh("systemctl disable --now haproxy.service; systemd-sysusers; systemctl daemon-reload");
     host.sh("chown vipd /etc/vipd/secret; systemctl restart polkit.service");
-    host.sh("systemctl start vipd.service || { journalctl -u vipd; exit 1; }");
+    host.sh("systemctl enable --now vipd.service || { journalctl -u vipd; exit 1; }");
     host
 }
 

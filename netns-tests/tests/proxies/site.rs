@@ -60,7 +60,7 @@ impl Site {
                 machine.copy_in(&machines[0].path(file), file, mode).expect("a copy");
             }
         }
-        for command in ["systemctl start vipd", "vipctl wait"] {
+        for command in ["systemctl enable --now vipd", "vipctl wait"] {
             for machine in machines {
                 machine.sh(command);
             }

@@ -43,7 +43,7 @@ fn ready(proxy: &str) -> Host {
 /// A host on which the service runs and holds its address.
 fn serving(proxy: &str) -> Host {
     let host = ready(proxy);
-    host.sh("systemctl start vipd.service || { journalctl -u vipd --no-pager; exit 1; }");
+    host.sh("systemctl enable --now vipd.service || { journalctl -u vipd --no-pager; exit 1; }");
     host.wait_until(&has_address());
     host
 }
@@ -97,7 +97,7 @@ fn a_full_or_read_only_disk_does_not_keep_the_service_from_starting() {
     // No further file or directory fits there.
     host.sh("mount -t tmpfs -o size=4k,nr_inodes=1 full /tmp");
     host.sh("mount -t tmpfs -o ro full /var/tmp");
-    host.sh("systemctl start vipd.service || { journalctl -u vipd --no-pager; exit 1; }");
+    host.sh("systemctl enable --now vipd.service || { journalctl -u vipd --no-pager; exit 1; }");
     host.wait_until(&has_address());
 }
 

@@ -64,7 +64,7 @@ fn the_packaged_service_cuts_the_power_of_a_lost_node() -> netns_tests::Result {
         .replace("password-file = \"PASSWORD\"", "password-credential = \"bmc\"");
     let host =
         packaged(&one, &config("/etc/vipd/secret", &device)).unwrap_or_else(|e| panic!("{e}"));
-    host.sh("systemctl start vipd.service || { journalctl -u vipd; exit 1; }");
+    host.sh("systemctl enable --now vipd.service || { journalctl -u vipd; exit 1; }");
 
     let key = two.write("key", KEY)?;
     std::fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600))

@@ -40,7 +40,7 @@ fn machines(lab: &Lab, count: u8) -> Result<(Vec<nspawn::Host>, Vec<Host>)> {
         old.write("/etc/vipd/vipd.toml", first_file().as_bytes(), 0o644)
             .and_then(|()| old.write("/etc/vipd/secret", KEY.as_bytes(), 0o640))
             .unwrap_or_else(|e| panic!("{e}"));
-        old.sh("chown root:vipd /etc/vipd/secret; systemctl start vipd");
+        old.sh("chown root:vipd /etc/vipd/secret; systemctl enable --now vipd");
     }
     machines[0].sh(SAME_FILE);
     Ok((machines, hosts))

@@ -64,7 +64,7 @@ impl ServiceCluster {
         }
         let client = lab.host("client", &["192.168.34.10/24"])?;
         for machine in &machines {
-            machine.sh("systemctl start vipd.service || { journalctl -u vipd; exit 1; }");
+            machine.sh("systemctl enable --now vipd.service || { journalctl -u vipd; exit 1; }");
         }
         let held = watch.wait_event(vip(), true, Stamp::default(), 10 * SECOND);
         held.inspect_err(|_| print_logs(&machines))?;

@@ -29,7 +29,7 @@ fn root_runs_only_the_scripts_on_its_list() -> Result {
     assert!(host.sh("vipctl check").contains("/etc/vipd/allowed: script root /root/alive"));
     host.sh("cat /etc/vipd/allowed.hap1 >>/etc/vipd/allowed; chmod 644 /etc/vipd/allowed");
     assert!(!host.sh("vipctl check").contains("would not run"));
-    host.sh("systemctl start vipd");
+    host.sh("systemctl enable --now vipd");
     host.wait_until(
         "grep -qx 'root web MASTER' /var/log/notify && test -e /run/late -a -e /root/ran",
     );

@@ -74,7 +74,7 @@ fn the_second_node_serves_with_the_vote_of_the_witness() -> Result {
     let watch = Watch::new();
     let tie = lab.host("tie", &["192.168.34.140/24"])?;
     let machine = machine(Some(&format!("/run/netns/{}", tie.namespace())));
-    machine.sh("systemctl start vipd-witness || { journalctl -u vipd-witness; exit 1; }");
+    machine.sh("systemctl enable --now vipd-witness || { journalctl -u vipd-witness; exit 1; }");
 
     let secret = lab.dir().join("secret");
     let kept = std::fs::write(&secret, KEY);

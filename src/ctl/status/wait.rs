@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use vipd_core::monitoring::status::{DaemonState, Reported, Standing, Status};
+use vipd_core::monitoring::status::{DaemonState, Name, Reported, Standing, Status};
 use vipd_formats::types::Instant;
 use vipd_linux::system::clock;
 
 use crate::api::client::{Client, ClientError};
-use crate::api::summary::{Group, HostState, State, Summary, is_as_intended, votes_now};
+use crate::api::summary::{Group, HostState, Problem, State, Summary, is_as_intended, votes_now};
 use crate::cli::{Common, exit};
 use crate::ctl::failure::Failure;
 use crate::ctl::is_witness;
@@ -68,6 +68,11 @@ fn readiness(status: &Status, since: Instant) -> Result<Summary, String> {
         readiness(other, since).map_err(|why| format!("in cluster {}, {why}", other.cluster))?;
     }
     let summary = Summary::new(status, Timestamp::now(), None).ok_or("vipd has no cluster")?;
+    if let Some(obstacle) = summary.groups.iter().find_map(|group| group.obstacle.as_ref()) {
+        let host = obstacle.about.as_ref().unwrap_or(&summary.node);
+        return Err(format!("{host} cannot be relied on\n{}: {}", obstacle.name, obstacle.text));
+    }
+
     let missing = missing_vote(status, since)
         .or_else(|| missing_here(&summary))
         .or_else(|| summary.groups.iter().find_map(|group| missing_in_group(&summary, group)));
@@ -129,7 +134,8 @@ fn missing_in_group(summary: &Summary, group: &Group) -> Option<String> {
     let is_whole_pair = group.epoch.is_some()
         && summary.hosts.len() == 2
         && unready.is_empty()
-        && group.next.is_some();
+        && group.next.is_some()
+        && !summary.problems.iter().any(|problem| is_flaw_of_backup(problem, group, summary));
     if group.may_fail != Some(0) || is_whole_pair {
         return None;
     }
@@ -139,6 +145,12 @@ fn missing_in_group(summary: &Summary, group: &Group) -> Option<String> {
     } else {
         format!("{text}. Not ready: {}", unready.join(", "))
     })
+}
+
+fn is_flaw_of_backup(problem: &Problem, group: &Group, summary: &Summary) -> bool {
+    let host = problem.host.as_ref().unwrap_or(&summary.node);
+    let is_flaw = Name::from(problem.name.as_str()).is_flaw();
+    is_flaw && problem.troubles(&group.name) && group.next.as_ref() == Some(host)
 }
 
 fn is_ready(state: HostState) -> bool {

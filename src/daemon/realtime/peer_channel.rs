@@ -8,13 +8,15 @@ use std::time::Duration;
 
 use vipd_core::monitoring::message::{self, Words};
 use vipd_core::monitoring::status::faults::Mismatch;
-use vipd_core::monitoring::status::{BuildStatus, Condition, Note};
+use vipd_core::monitoring::status::{BuildStatus, Condition, Note, Status};
 use vipd_core::node::event::Event;
 use vipd_formats::backoff::Backoff;
 use vipd_formats::config::{Config, Member};
 use vipd_formats::types::{Incarnation, Instant, VoterIx};
 use vipd_formats::wire::peer::record::RecordMessage;
-use vipd_formats::wire::peer::{Channel, Datagram, Dropped, Entry, Head, Keyring, Opened, Payload};
+use vipd_formats::wire::peer::{
+    Channel, Datagram, Dropped, Entry, Head, KeyId, Keyring, Opened, Payload,
+};
 use vipd_linux::net::peer::{PeerSocket, Received};
 use vipd_linux::net::port::Buffers;
 use vipd_linux::net::vrf::Vrfs;
@@ -286,6 +288,11 @@ impl PeerChannel {
     /// The builds of the other voters, as far as they are known.
     pub(crate) fn builds(&self) -> Vec<BuildStatus> {
         self.builds.status()
+    }
+
+    /// The keys of a voter that is heard now.
+    pub(crate) fn keys_of(&self, voter: VoterIx) -> Option<&[KeyId]> {
+        self.channel.keys_if_heard(voter, clock::now().before(Status::SILENCE))
     }
 
     pub(crate) fn dropped(&self) -> impl Iterator<Item = (&'static str, u64)> {

@@ -9,10 +9,11 @@ use nix::errno::Errno;
 use nix::sys::epoll::Epoll;
 use tokio::sync::oneshot;
 use vipd_core::Node;
-use vipd_core::monitoring::status::Status;
+use vipd_core::monitoring::message::File;
+use vipd_core::monitoring::status::{Condition, Status};
 use vipd_core::node::event::{Action, Event};
 use vipd_formats::config::Config;
-use vipd_formats::types::{Incarnation, Instant};
+use vipd_formats::types::{Incarnation, Instant, VoterIx};
 use vipd_formats::wire::peer::Keyring;
 use vipd_linux::net::vrf::Vrfs;
 use vipd_linux::state::vote_store::VoteStore;
@@ -204,7 +205,17 @@ impl Voter {
         status.reloaded = self.reloaded_at;
         status.commit = Some(cli::COMMIT.to_owned());
         status.dropped.push(("work-queue-overflows".to_owned(), self.outbox.dropped()));
+        let Some(config) = &self.config else { return };
+        if let Some(witness) = config.witnesses.first().filter(|_| !config.needs_lease()) {
+            let fact = File::UnusedWitness(&witness.name);
+            status.conditions.push(Condition::new(status.started, fact));
+        }
+
         let Some(channel) = &self.channel else { return };
+        for (host, voter) in config.voters().zip(VoterIx::all()) {
+            let keys = channel.keys_of(voter);
+            status.keys_of_peers.extend(keys.map(|keys| (host.name.to_owned(), keys.to_vec())));
+        }
         status.builds = channel.builds();
         status.dropped.extend(channel.dropped().map(|(why, n)| (format!("voters-{why}"), n)));
         status.conditions.extend(channel.condition());

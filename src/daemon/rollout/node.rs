@@ -23,7 +23,7 @@ use vipd_linux::system::{clock, file};
 use crate::api::Unavailable;
 use crate::daemon::state::state_dir::{APPLIED, APPLYING, REMOVED};
 use crate::daemon::tasks::ending;
-use crate::daemon::tasks::reload::Reloader;
+use crate::daemon::tasks::reload::{Caller, Reloader};
 use crate::daemon::tasks::shared::Shared;
 use crate::setup::load::CONFIG_FILE;
 
@@ -179,7 +179,7 @@ impl NodeHost for ThisNode {
     }
 
     async fn reload(&self) -> Result<Vec<String>, String> {
-        let report = self.reloader.reload(true).await;
+        let report = self.reloader.reload(Caller::Apply).await;
         report.map(|report| report.changes).map_err(|error| error.to_string())
     }
 

@@ -15,6 +15,7 @@ use crate::api::{
 };
 use crate::daemon::rollout::joining;
 use crate::daemon::rollout::node::files_of_hosts;
+use crate::daemon::tasks::reload::Caller;
 use crate::daemon::tasks::{drains, moving};
 
 use super::Service;
@@ -32,7 +33,8 @@ impl Service {
             status.conditions.push(Condition::new(since, message::Port::Http(&why)));
         }
         status.conditions.extend(self.rollout.host.conditions());
-        status.conditions.extend(self.reloader.condition());
+        status.conditions.extend(self.reloader.conditions(&status));
+        status.conditions.extend(self.readiness.conditions());
         self.fencing.complete(&mut status);
         self.checks.complete(&mut status);
         self.monitoring.complete(&mut status);
@@ -48,7 +50,7 @@ impl Backend for Service {
     }
 
     async fn reload(&self, force: bool) -> Result<ReloadReport, ReloadError> {
-        self.reloader.reload(force).await
+        self.reloader.reload(if force { Caller::Insisting } else { Caller::Operator }).await
     }
 
     async fn hand_over(&self, group: String, node: String) -> Result<MoveReport, ReloadError> {

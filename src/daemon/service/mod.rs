@@ -24,6 +24,7 @@ use crate::daemon::tasks::checks::Checks;
 use crate::daemon::tasks::connections::ClientConnections;
 use crate::daemon::tasks::fencing::Fencing;
 use crate::daemon::tasks::monitoring::Monitoring;
+use crate::daemon::tasks::readiness::Readiness;
 use crate::daemon::tasks::reload::Reloader;
 use crate::daemon::tasks::shared::Shared;
 use crate::daemon::tasks::work::{End, Work};
@@ -42,6 +43,7 @@ struct Service {
     clients: Arc<ClientConnections>,
     listen_error: Arc<web::ListenFailure>,
     monitoring: Arc<Monitoring>,
+    readiness: Readiness,
     /// vipd-shutdown.service says that this host shuts down.
     shutdown_ordered: Arc<Notify>,
 }
@@ -69,6 +71,7 @@ impl Service {
             clients,
             listen_error,
             monitoring,
+            readiness: Readiness::default(),
             shutdown_ordered: Arc::default(),
         }
     }
@@ -129,6 +132,7 @@ impl Service {
                 clocks::watch(has_lease, note),
                 this.clients.clone().run(client_events, has_channel, note),
                 this.reloader.on_disk.watch(),
+                this.readiness.watch(&this.shared),
                 this.rollout.follow(),
             );
         });

@@ -110,7 +110,11 @@ impl DecisionStore {
         let shared = inbox.ask(Input::Decisions).await?.shared;
         let order = decision_order(&status, shared, &asked, utc()).map_err(ReloadError::Refused)?;
         let Some(order) = order else {
-            let text = "nothing to change: this is already the case".to_owned();
+            let mut text = "nothing to change: this is already the case".to_owned();
+            // The command may have been meant for another host.
+            if let Some(other) = status.decisions.iter().find(|other| other.topic == asked.topic) {
+                text = format!("{text}. Did you mean `{}`?", other.ends_with);
+            }
             return Ok(DecisionReport { text, shared, unheard: Vec::new(), not_kept: None });
         };
         let words = order.about.describe(order.on);

@@ -1,62 +1,52 @@
-//! Compares the configuration file and the key on disk with those in force, so that a problem is
-//! known before the next start.
+//! Compares the configuration file and the key on disk with those in force, and looks whether the unit is
+//! enabled, so that a problem is known before the next start.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use vipd_core::monitoring::message;
-use vipd_core::monitoring::status::Condition;
-use vipd_formats::config::{self, Config};
+use vipd_core::monitoring::status::{Condition, Status};
+use vipd_formats::config::{self, Config, Member};
 use vipd_formats::types::Instant;
 use vipd_formats::wire::peer::{KeyId, Keyring};
 use vipd_linux::check::cached_file::CachedFile;
+use vipd_linux::lock;
 use vipd_linux::state::key_copies;
-use vipd_linux::system::{clock, file};
+use vipd_linux::system::{autostart, clock, file};
 
-use crate::setup::load::{CONFIG_FILE, LoadError, keys};
+use crate::cli::host_name;
+use crate::setup::load::{CONFIG_FILE, LoadError, keys, secrets};
 
 /// How often to look whether a file has changed.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The hash of a file that cannot have been loaded.
-const WITH_MISTAKES: u64 = 0;
 
 /// What was loaded last.
 pub(crate) struct Version {
-    config: Arc<Config>,
     hash: u64,
-    keys: BTreeSet<KeyId>,
+    secret: PathBuf,
+    keys: Vec<KeyId>,
 }
 
 impl Version {
-    pub(crate) fn new(config: &Arc<Config>, keys: Option<&Keyring>) -> Self {
-        Self { config: Arc::clone(config), hash: config.file_hash(), keys: ids(keys) }
-    }
-}
-
-fn ids(keys: Option<&Keyring>) -> BTreeSet<KeyId> {
-    keys.into_iter().flat_map(Keyring::ids).collect()
-}
-
-/// The keys in the file that `config` names, or why they are not known.
-fn keys_on_disk(config: &Config) -> Result<BTreeSet<KeyId>, Difference> {
-    match keys(config) {
-        Ok(keys) => Ok(ids(keys.as_ref())),
-        Err(LoadError::Unreadable { path, .. }) if key_copies::awaits_copy(&path) => {
-            Err(Difference::Keys)
-        }
-        Err(why) => Err(Difference::Unusable(why.to_string())),
+    pub(crate) fn new(config: &Config, keys: Option<&Keyring>) -> Self {
+        let mut keys: Vec<_> = keys.into_iter().flat_map(Keyring::ids).collect();
+        keys.sort_unstable();
+        Self { hash: config.file_hash(), secret: config.secret.clone().unwrap_or_default(), keys }
     }
 }
 
 /// A configuration file, with the key that it names.
 pub(crate) struct FileOnDisk {
     path: PathBuf,
+    /// The name of this host in it.
+    host: String,
     loaded: Mutex<Version>,
     /// Since when the files on disk are not those in force, and how they differ.
     difference: Mutex<Option<(Instant, Difference)>>,
+    /// Since when the unit of this process does not start at boot, and its name.
+    not_enabled: Mutex<Option<(Instant, &'static str)>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,17 +55,26 @@ enum Difference {
     Edited,
     /// It was edited and has mistakes.
     Mistakes,
-    /// The file of keys was edited.
-    Keys,
+    /// The file of keys was edited, and has these now. They are unknown until root has copied it.
+    Keys(Option<Vec<KeyId>>),
     /// The file of keys has none of the keys in force.
     OtherKeys,
     /// A file cannot be read or used, for this reason.
     Unusable(String),
 }
 
+/// What a configuration file says; `None` if it has mistakes.
+type Content = Option<Arc<Config>>;
+
 impl FileOnDisk {
-    pub(crate) fn new(path: &Path, loaded: Version) -> Self {
-        Self { path: path.to_owned(), loaded: Mutex::new(loaded), difference: Mutex::default() }
+    pub(crate) fn new(path: &Path, host: &str, loaded: Version) -> Self {
+        Self {
+            path: path.to_owned(),
+            host: host.to_owned(),
+            loaded: Mutex::new(loaded),
+            difference: Mutex::default(),
+            not_enabled: Mutex::default(),
+        }
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -83,54 +82,62 @@ impl FileOnDisk {
     }
 
     pub(crate) fn set_loaded(&self, loaded: Version) {
-        *self.loaded() = loaded;
-        *self.difference() = None;
-    }
-
-    fn loaded(&self) -> MutexGuard<'_, Version> {
-        self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn difference(&self) -> MutexGuard<'_, Option<(Instant, Difference)>> {
-        self.difference.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.loaded) = loaded;
+        *lock(&self.difference) = None;
     }
 
     /// Compares the files regularly. It never ends.
     pub(crate) async fn watch(&self) {
         let mut file = CachedFile::new(self.path.clone());
         loop {
-            clock::next_period(INTERVAL).await;
-            let config = Arc::clone(&self.loaded().config);
-            let keys = tokio::task::spawn_blocking(move || keys_on_disk(&config)).await;
-            if let (Ok(hash), Ok(keys)) = (file.get(hash).await, keys) {
-                self.compare(hash, keys);
+            if let Ok(content) = file.get(read).await {
+                let (path, host) = (self.path.clone(), self.host.clone());
+                let look =
+                    move || (next_start(&path, &host, content), autostart::own_unit_if_off());
+                if let Ok((next, unit)) = tokio::task::spawn_blocking(look).await {
+                    self.compare(next);
+                    update(&self.not_enabled, unit);
+                }
             }
+            clock::next_period(INTERVAL).await;
         }
     }
 
-    fn compare(&self, hash: io::Result<u64>, keys: Result<BTreeSet<KeyId>, Difference>) {
-        let loaded = self.loaded();
-        let found = match (hash, keys) {
-            (Err(why), _) => Some(Difference::Unusable(format!("{}: {why}", self.path.display()))),
-            (Ok(WITH_MISTAKES), _) => Some(Difference::Mistakes),
-            (Ok(hash), _) if hash != loaded.hash => Some(Difference::Edited),
-            (Ok(_), Err(difference)) => Some(difference),
-            (Ok(_), Ok(keys)) if keys == loaded.keys => None,
-            (Ok(_), Ok(keys)) if keys.is_disjoint(&loaded.keys) => Some(Difference::OtherKeys),
-            (Ok(_), Ok(_)) => Some(Difference::Keys),
+    fn compare(&self, next: Result<Version, Difference>) {
+        let loaded = lock(&self.loaded);
+        let found = match next {
+            Err(difference) => Some(difference),
+            Ok(next) if next.hash != loaded.hash => Some(Difference::Edited),
+            Ok(next) if next.keys == loaded.keys => None,
+            Ok(next) if next.keys.iter().any(|key| loaded.keys.contains(key)) => {
+                Some(Difference::Keys(Some(next.keys)))
+            }
+            Ok(_) => Some(Difference::OtherKeys),
         };
-        let mut difference = self.difference();
-        let since = difference.as_ref().map_or_else(clock::now, |(since, _)| *since);
-        *difference = found.map(|found| (since, found));
+        update(&self.difference, found);
     }
 
-    pub(crate) fn condition(&self) -> Option<Condition> {
-        let (since, difference) = self.difference().clone()?;
-        let secret = self.loaded().config.secret.clone().unwrap_or_default();
+    /// `status` has the keys of the other hosts.
+    pub(crate) fn conditions(&self, status: &Status) -> Vec<Condition> {
+        let not_enabled = *lock(&self.not_enabled);
+        let not_enabled = not_enabled
+            .map(|(since, unit)| Condition::new(since, message::Host::NotEnabled { unit }));
+        self.difference_condition(status).into_iter().chain(not_enabled).collect()
+    }
+
+    fn difference_condition(&self, status: &Status) -> Option<Condition> {
+        let (since, difference) = lock(&self.difference).clone()?;
+        let secret = lock(&self.loaded).secret.clone();
+
+        let mut lost = Vec::new();
+        if let Difference::Keys(Some(keys)) = &difference {
+            lost = status.lost_with(keys);
+        }
         let fact = match &difference {
             Difference::Edited => message::File::Edited(&self.path),
             Difference::Mistakes => message::File::Mistakes(&self.path),
-            Difference::Keys => message::File::KeysEdited(&secret),
+            Difference::Keys(_) if lost.is_empty() => message::File::KeysEdited(&secret),
+            Difference::Keys(_) => message::File::KeysOfNobody { path: &secret, hosts: &lost },
             Difference::OtherKeys => message::File::OtherKeys(&secret),
             Difference::Unusable(why) => message::File::Unusable(why),
         };
@@ -138,10 +145,44 @@ impl FileOnDisk {
     }
 }
 
-/// The hash of what the file says.
-fn hash(path: &Path) -> io::Result<u64> {
+/// Stores a finding, with the time since which there has been one.
+fn update<T>(known: &Mutex<Option<(Instant, T)>>, found: Option<T>) {
+    let mut known = lock(known);
+    let since = known.as_ref().map_or_else(clock::now, |(since, _)| *since);
+    *known = found.map(|found| (since, found));
+}
+
+fn read(path: &Path) -> io::Result<Content> {
     let text = file::read_text(path, CONFIG_FILE)?;
-    Ok(config::parse(&text).map_or(WITH_MISTAKES, |(config, _)| config.file_hash()))
+    Ok(config::parse(&text).ok().map(|(config, _)| Arc::new(config)))
+}
+
+/// What the next start would load. This reads the disk.
+fn next_start(
+    path: &Path,
+    host: &str,
+    content: io::Result<Content>,
+) -> Result<Version, Difference> {
+    let content = content.map_err(|why| Difference::Unusable(format!("{}: {why}", path.display())));
+    let config = content?.ok_or(Difference::Mistakes)?;
+
+    // The host may have been renamed together with its entry.
+    let member = config.find(host).or_else(|_| config.find(&host_name().unwrap_or_default()));
+    let Ok(member) = member else {
+        return Err(Difference::Unusable(format!("{} does not have {host}", path.display())));
+    };
+
+    let unusable = |why: LoadError| {
+        if matches!(&why, LoadError::Unreadable { path, .. } if key_copies::awaits_copy(path)) {
+            return Difference::Keys(None);
+        }
+        Difference::Unusable(why.to_string())
+    };
+    let keys = keys(&config).map_err(unusable)?;
+    if matches!(member, Member::Node(_)) {
+        secrets(&config).map_err(unusable)?;
+    }
+    Ok(Version::new(&config, keys.as_ref()))
 }
 
 #[cfg(test)]
@@ -167,23 +208,26 @@ mod tests {
             vipd_linux::state::secret::create_private(&key, lines.as_bytes()).unwrap();
         };
         let load = |text: &str| {
-            let config = Arc::new(config::parse(text).unwrap().0);
+            let config = config::parse(text).unwrap().0;
             Version::new(&config, keys(&config).unwrap().as_ref())
         };
         let (old, new) = ("0123456789abcdef".repeat(4), "fedcba9876543210".repeat(4));
         write_key(&old);
         std::fs::write(&path, &cluster).unwrap();
-        let file = FileOnDisk::new(&path, load(&cluster));
-        let found = || {
-            let config = Arc::clone(&file.loaded().config);
-            file.compare(hash(&path), keys_on_disk(&config));
-            file.condition().map(|c| (c.name.to_string(), c.severity))
+        let file = FileOnDisk::new(&path, "hap1", load(&cluster));
+        let found_beside = |status: &Status| {
+            file.compare(next_start(&path, "hap1", read(&path)));
+            file.difference_condition(status).map(|c| (c.name.to_string(), c.severity))
         };
+        let found = || found_beside(&Status::default());
         let is = |name: &str, severity| Some((name.to_owned(), severity));
         assert_eq!(found(), None);
 
         write_key(&format!("{new}\n{old}"));
         assert_eq!(found(), is("file-not-loaded", Severity::Info));
+        let keys_of_peers = vec![("hap2".to_owned(), vec![KeyId(1)])];
+        let beside_stranger = found_beside(&Status { keys_of_peers, ..Status::default() });
+        assert_eq!(beside_stranger, is("file-not-loaded", Severity::Warn));
         write_key(&new);
         assert_eq!(found(), is("file-not-loaded", Severity::Warn));
         std::fs::remove_file(&key).unwrap();
@@ -194,11 +238,17 @@ mod tests {
         assert_eq!(found(), None);
         std::fs::write(&path, "[cluster").unwrap();
         assert_eq!(found(), is("file-not-loaded", Severity::Warn));
+        std::fs::write(&path, cluster.replace("hap1", "hap9")).unwrap();
+        assert_eq!(found(), is("cannot-restart", Severity::Warn));
+        let password = "vrid = 85\nversion = 2\npassword-file = \"/no/password\"";
+        std::fs::write(&path, cluster.replace("vrid = 85", password)).unwrap();
+        assert_eq!(found(), is("cannot-restart", Severity::Warn));
+
         let edited = cluster.replace("vrid = 85", "vrid = 85\npreempt = true");
         std::fs::write(&path, &edited).unwrap();
         assert_eq!(found(), is("file-not-loaded", Severity::Info));
         file.set_loaded(load(&edited));
-        assert_eq!((file.condition(), found()), (None, None));
+        assert_eq!((file.conditions(&Status::default()), found()), (Vec::new(), None));
         std::fs::remove_file(&path).unwrap();
         assert_eq!(found(), is("cannot-restart", Severity::Warn));
         std::fs::remove_dir_all(&dir).unwrap();

@@ -18,7 +18,7 @@ use crate::setup::startup::{SignalRequest, Signals};
 use crate::setup::waiting::{RELOAD, blocking};
 
 use super::host_shutdown::HostShutdown;
-use super::reload::Reloader;
+use super::reload::{Caller, Reloader};
 use super::shared::Shared;
 
 /// How long a stop may be put off to find the groups without a successor, and to reset their clients.
@@ -46,7 +46,7 @@ pub(crate) async fn handle_signals(
             SignalRequest::Reload => {
                 // Do not wait here: the disk may not answer. The log shows the outcome.
                 let reloader = Arc::clone(&reloader);
-                drop(tokio::spawn(async move { reloader.reload(false).await }));
+                drop(tokio::spawn(async move { reloader.reload(Caller::Operator).await }));
             }
         }
     }

@@ -20,13 +20,12 @@ use vipd_core::monitoring::verdict::Now;
 use vipd_formats::config::{Config, Hook, HookKind};
 use vipd_formats::types::Instant;
 use vipd_linux::hook::{self, Outcome, Post, Script};
-use vipd_linux::process::root::list::List;
-use vipd_linux::process::spawn;
 use vipd_linux::state::events::EventLog;
 use vipd_linux::system::clock;
 use zeroize::Zeroizing;
 
 use crate::api::{HookReport, LONGEST_WAIT};
+use crate::preflight::programs;
 use crate::setup::load::private;
 
 /// Events that may wait in a queue.
@@ -82,6 +81,8 @@ struct HookQueue {
 struct HookStats {
     status: HookStatus,
     failing_since: Option<Instant>,
+    /// Since when the script would not be run, and why.
+    refusal: Option<(Instant, String)>,
 }
 
 impl Hooks {
@@ -112,6 +113,13 @@ impl Hooks {
             hook_stats.status.target = hook.what.target();
             all.stats.insert(hook.name.clone(), hook_stats);
             tokio::spawn(Arc::clone(&self.0).check_script(hook.clone(), config.scripts_of(hook)));
+        }
+    }
+
+    /// Checks the scripts again: their files and root's list may have changed.
+    pub(crate) async fn check_scripts(&self, config: &Config) {
+        for hook in config.hooks.iter().filter(|hook| matches!(hook.what, HookKind::Run { .. })) {
+            Arc::clone(&self.0).check_script(hook.clone(), config.scripts_of(hook)).await;
         }
     }
 
@@ -206,7 +214,14 @@ impl Hooks {
             let (group, waiting) = (group.as_deref(), queue.waiting.len());
             Some(Condition::new(since, message::Hook::Behind { group, dropped, waiting }))
         });
-        let conditions = failing_since.chain(dropped_since).collect();
+        let refusals =
+            all.hooks.iter().filter(|hook| hook.may_start_service()).filter_map(|hook| {
+                let (since, why) = all.stats.get(&hook.name)?.refusal.as_ref()?;
+                let what = &format!("the hook {}", hook.name);
+                let step = "Repair that; `vipctl check` shows more";
+                Some(Condition::new(*since, message::Host::CannotStart { what, why, step }))
+            });
+        let conditions = failing_since.chain(dropped_since).chain(refusals).collect();
         (stats.iter().map(|hook_stats| hook_stats.status.clone()).collect(), conditions)
     }
 
@@ -262,32 +277,25 @@ impl Shared {
 
     /// Checks whether a script may be called.
     async fn check_script(self: Arc<Self>, hook: Hook, lines: Vec<vipd_formats::config::Script>) {
-        let HookKind::Run { argv, user } = &hook.what else { return };
-        let (path, user) = (argv.first().cloned().unwrap_or_default(), user.clone());
-        let check_script = move || match user.as_deref() {
-            Some(user) if spawn::is_out_of_reach(user) => {
-                List::refusals(lines).into_iter().next().map_or(Ok(()), Err)
-            }
-            user => hook::check_script(Path::new(&path), user).map(drop),
-        };
-        match tokio::task::spawn_blocking(check_script).await {
-            Ok(Err(why)) => {
-                self.record(&hook, None, Duration::ZERO, failure(why));
-            }
-            Ok(Ok(())) => {
-                let mut all = self.lock();
-                let is_check = |hook_stats: &&mut HookStats| {
-                    hook_stats.status.last.as_ref().is_some_and(|last| last.kind == CHECKED)
-                };
-                if let Some(hook_stats) = all.stats.get_mut(&hook.name).filter(is_check) {
-                    // The script was repaired.
-                    (hook_stats.failing_since, hook_stats.status.last) = (None, None);
-                }
-            }
-            Err(error) => tracing::error!(
-                "a hook script could not be checked: {error}. The addresses are not affected, but \
-                 the hook may fail at the next event. Test it with `vipctl hook NAME`"
-            ),
+        let same = hook.clone();
+        let check =
+            tokio::task::spawn_blocking(move || programs::why_hook_is_refused(&same, lines));
+        // A check that cannot run has not failed.
+        let Ok(refusal) = check.await else { return };
+
+        let mut all = self.lock();
+        let Some(hook_stats) = all.stats.get_mut(&hook.name) else { return };
+        if hook_stats.refusal.as_ref().map(|(_, why)| why) == refusal.as_ref() {
+            return;
+        }
+        hook_stats.refusal = refusal.clone().map(|why| (clock::now(), why));
+
+        if let Some(why) = refusal {
+            drop(all);
+            self.record(&hook, None, Duration::ZERO, failure(why));
+        } else if hook_stats.status.last.as_ref().is_some_and(|last| last.kind == CHECKED) {
+            // The script was repaired.
+            (hook_stats.failing_since, hook_stats.status.last) = (None, None);
         }
     }
 

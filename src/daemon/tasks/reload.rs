@@ -5,11 +5,11 @@ use std::future::Future;
 use std::sync::Arc;
 
 use tokio::sync::{Mutex, watch};
-use vipd_core::commands::requests::reloading::check_reload;
+use vipd_core::commands::requests::reloading::{check_keys, check_reload};
 use vipd_core::commands::rollout::host::InForce;
 use vipd_core::commands::rollout::plan::divided_group;
 use vipd_core::monitoring::message;
-use vipd_core::monitoring::status::{Condition, Status};
+use vipd_core::monitoring::status::{Condition, Severity, Status};
 use vipd_formats::config::{self, Config};
 use vipd_formats::types::Instant;
 use vipd_linux::lock;
@@ -26,6 +26,16 @@ use crate::setup::waiting::{RELOAD, blocking};
 use super::checks::Checks;
 use super::fencing::Fencing;
 use super::shared::Shared;
+
+/// Who asks for a reload. That decides what may forbid it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Caller {
+    Operator,
+    /// An operator who accepts the dangers.
+    Insisting,
+    /// `vipctl apply` has checked the file for all hosts, but knows nothing of their keys.
+    Apply,
+}
 
 pub(crate) struct Reloader {
     shared: Arc<Shared>,
@@ -54,7 +64,7 @@ impl Reloader {
         let first = shared.in_force();
         let version = Version::new(&first.config, first.keys.as_ref());
         let this = Self {
-            on_disk: FileOnDisk::new(&shared.options.config, version),
+            on_disk: FileOnDisk::new(&shared.options.config, &shared.node, version),
             shared,
             files,
             checks,
@@ -68,10 +78,13 @@ impl Reloader {
         this
     }
 
-    /// Reloads the file. With `force`, also if the status says that this is dangerous now.
-    pub(crate) async fn reload(self: &Arc<Self>, force: bool) -> Result<ReloadReport, ReloadError> {
+    /// Reloads the file, unless the status says that this is dangerous now.
+    pub(crate) async fn reload(
+        self: &Arc<Self>,
+        caller: Caller,
+    ) -> Result<ReloadReport, ReloadError> {
         let _one = self.reloading.lock().await;
-        let done = logged("running", self.try_reload(force)).await;
+        let done = logged("running", self.try_reload(caller)).await;
         *lock(&self.refused) = match &done {
             Ok(_) => None,
             Err(ReloadError::Refused(why)) => Some((why.clone(), clock::now())),
@@ -82,18 +95,20 @@ impl Reloader {
     }
 
     /// Reports that the file on disk is not the configuration in force.
-    pub(crate) fn condition(&self) -> Option<Condition> {
-        let refused = lock(&self.refused).clone();
-        let refused =
-            refused.map(|(why, at)| Condition::new(at, message::File::ReloadRefused(&why)));
-        refused.or_else(|| self.on_disk.condition())
+    pub(crate) fn conditions(&self, status: &Status) -> Vec<Condition> {
+        let mut all = self.on_disk.conditions(status);
+        if let Some((why, at)) = lock(&self.refused).clone() {
+            all.retain(|condition| condition.severity >= Severity::Warn);
+            all.insert(0, Condition::new(at, message::File::ReloadRefused(&why)));
+        }
+        all
     }
 
-    async fn try_reload(self: &Arc<Self>, force: bool) -> Result<ReloadReport, ReloadError> {
-        let status = if force { None } else { Some(self.shared.inbox.status().await?) };
+    async fn try_reload(self: &Arc<Self>, caller: Caller) -> Result<ReloadReport, ReloadError> {
+        let status = self.shared.inbox.status().await?;
         let this = Arc::clone(self);
         // Addresses are served meanwhile, also if the disk does not answer.
-        let read = blocking(RELOAD, move || this.prepare_reload(status.as_ref())).await;
+        let read = blocking(RELOAD, move || this.prepare_reload(&status, caller)).await;
         let path = self.shared.options.config.display();
         let (new, warnings) = read.map_err(|e| ReloadError::Refused(format!("{path}: {e}")))??;
         let (config, text, keys) = (Arc::clone(&new.config), new.text.clone(), new.keys.clone());
@@ -123,18 +138,29 @@ impl Reloader {
     /// reload.
     fn prepare_reload(
         &self,
-        status: Option<&Status>,
+        status: &Status,
+        caller: Caller,
     ) -> Result<(Box<NewConfig>, String), ReloadError> {
         let loaded = load(&self.shared.options).map_err(|e| ReloadError::Refused(e.to_string()))?;
-        let Loaded { config, secrets, keys, text, mut warnings, .. } = loaded;
-        status.map_or(Ok(()), |now| check_reload(now, &config)).map_err(ReloadError::Refused)?;
+        let Loaded { config, secrets, mut keys, text, mut warnings, .. } = loaded;
         let old = self.shared.in_force();
-        // `vipctl apply`, which forces its reloads, changes all hosts at once.
-        let divided = status.and_then(|status| {
-            let mut others = config.nodes.iter().filter(|node| node.name != status.node);
-            others.find_map(|node| divided_group(&old.config, &config, status, &node.name))
-        });
-        if let Some(group) = divided {
+
+        let lost_contact = check_keys(status, &config, keys.as_ref());
+        match caller {
+            Caller::Operator => {
+                check_reload(status, &config).and(lost_contact).map_err(ReloadError::Refused)?;
+            }
+            // A file that names other keys changes them on all hosts at once.
+            Caller::Apply if lost_contact.is_err() && config.secret == old.config.secret => {
+                keys.clone_from(&old.keys);
+            }
+            Caller::Apply | Caller::Insisting => {}
+        }
+
+        let mut others = config.nodes.iter().filter(|node| node.name != status.node);
+        let divided =
+            others.find_map(|node| divided_group(&old.config, &config, status, &node.name));
+        if let Some(group) = divided.filter(|_| caller == Caller::Operator) {
             let _ = writeln!(
                 warnings,
                 "warning: a host with the old file ignores the new adverts of {group}, so two hosts \

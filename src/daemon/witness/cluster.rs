@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollTimeout};
 use tokio::sync::{Mutex, mpsc};
 use vipd_core::Node;
+use vipd_core::commands::requests::reloading::check_keys;
 use vipd_core::commands::rollout::witness::{Fetched, fetch, heard_nodes, must_fetch};
 use vipd_core::monitoring::message;
 use vipd_core::monitoring::status::{Condition, Status};
@@ -75,7 +76,11 @@ impl Cluster {
         loaded: Loaded,
     ) -> Result<(Self, JoinHandle<()>), StartError> {
         let name = loaded.config.cluster.clone();
-        let file = FileOnDisk::new(&loaded.path, Version::new(&loaded.config, Some(&loaded.keys)));
+        let file = FileOnDisk::new(
+            &loaded.path,
+            loaded.name(),
+            Version::new(&loaded.config, Some(&loaded.keys)),
+        );
         let dir = options.state_dir.join(&name);
         let state = StateDir::open(&dir, options.cache_dir.as_deref(), state_dir::WITNESS);
         let for_alerts = std::sync::Mutex::new(with_webhooks_only(&loaded.config));
@@ -201,11 +206,21 @@ impl Cluster {
     }
 
     /// Puts the witness's own file in force, unless an applied one is later. Returns what changed.
-    pub(super) async fn reload(&self, loaded: Loaded) -> Result<Vec<String>, ReloadError> {
+    pub(super) async fn reload(
+        &self,
+        loaded: Loaded,
+        force: bool,
+    ) -> Result<Vec<String>, ReloadError> {
         if loaded.config.cluster != self.name {
             let (path, was, is) = (loaded.path, self.name.clone(), loaded.config.cluster.clone());
             return Err(ReloadError::Refused(Refusal::Renamed { path, was, is }.to_string()));
         }
+        if !force {
+            let status = self.inbox.status().await?;
+            check_keys(&status, &loaded.config, Some(&loaded.keys))
+                .map_err(ReloadError::Refused)?;
+        }
+
         let mut files = self.files.lock().await;
         let (witness, in_force) = &mut *files;
         let (next, reader) = (witness.with(loaded.clone()), witness.with(loaded.clone()));
@@ -240,7 +255,7 @@ impl Cluster {
         status.conditions.extend(self.vote_file.condition());
         status.conditions.extend(self.membership.conditions());
         status.conditions.extend(self.state.conditions());
-        status.conditions.extend(self.file.condition());
+        status.conditions.extend(self.file.conditions(&status));
         self.monitoring.complete(&mut status);
         Ok(status)
     }

@@ -190,7 +190,7 @@ impl Service {
     }
 
     /// Reloads the files that are valid.
-    async fn try_reload(&self) -> Result<ReloadReport, ReloadError> {
+    async fn try_reload(&self, force: bool) -> Result<ReloadReport, ReloadError> {
         let options = self.options.clone();
         let files = blocking(RELOAD, move || load(&options)).await;
         let files = files.map_err(|error| ReloadError::Refused(error.to_string()))?;
@@ -200,7 +200,7 @@ impl Service {
         for loaded in good {
             let cluster = self.clusters.iter().find(|cluster| cluster.file.path() == loaded.path);
             let Some(cluster) = cluster else { continue };
-            match cluster.reload(loaded).await {
+            match cluster.reload(loaded, force).await {
                 Err(ReloadError::Refused(why)) => refused.push(why),
                 reloaded => changes.extend(reloaded?),
             }
@@ -230,9 +230,9 @@ impl Backend for Service {
         Ok(status)
     }
 
-    async fn reload(&self, _force: bool) -> Result<ReloadReport, ReloadError> {
+    async fn reload(&self, force: bool) -> Result<ReloadReport, ReloadError> {
         let _one = self.reloading.lock().await;
-        reload::logged("voting", self.try_reload()).await
+        reload::logged("voting", self.try_reload(force)).await
     }
 
     fn events(&self) -> &EventLog {

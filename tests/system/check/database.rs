@@ -5,7 +5,9 @@ use std::path::Path;
 use std::process::Command;
 
 use nix::sys::signal::Signal;
+use vipd_core::monitoring::status::NodeCheck;
 use vipd_formats::config::{Http, Postgresql, Probe, ServerRole};
+use vipd_linux::check::Prober;
 
 use super::certificates::{self_signed, signed};
 use super::proxy::haproxy;
@@ -283,5 +285,42 @@ fn the_patroni_check_finds_the_role_of_a_member() {
         peer.signal(Signal::SIGCONT);
         // Patroni stops its PostgreSQL, which is not its child process.
         peer.end(Signal::SIGTERM);
+    });
+}
+
+#[test]
+fn a_role_check_tells_a_database_that_refuses_clients_from_one_that_is_only_silent() {
+    in_namespace(|| async {
+        let dir = Dir::new("refusing");
+        let required = |keys: &str| {
+            let file = format!(
+                "cluster = {{ name = 'c' }}\nnode = [{{ name = 'a', address = '192.0.2.1' }}]
+                 group = [{{ name = 'g', vrid = 1, addresses = ['192.0.2.9/24'] }}]
+                 [[check]]\neffect = 'require'\n{keys}"
+            );
+            Prober::for_check(&vipd_formats::config::parse(&file).unwrap().0.checks[0])
+        };
+        let mut by_patroni = required("patroni = ['http://127.0.0.1:8008']");
+        let mut by_server =
+            required("postgresql = '127.0.0.1:5432'\nuser = 'postgres'\nrole = 'primary'");
+        let limit = std::time::Duration::from_secs(1);
+        let finds_refusal = async |prober: &mut Prober| {
+            prober.probe(limit).await.is_err_and(|why| why.to_string().contains(NodeCheck::REFUSAL))
+        };
+
+        let peer = patroni(&dir, "");
+        let is_primary = async {
+            while by_patroni.probe(limit).await.is_err() {
+                tokio::time::sleep(limit / 10).await;
+            }
+        };
+        tokio::time::timeout(60 * limit, is_primary).await.unwrap();
+
+        peer.signal(Signal::SIGSTOP);
+        assert!(!finds_refusal(&mut by_patroni).await && !finds_refusal(&mut by_server).await);
+        peer.signal(Signal::SIGCONT);
+
+        peer.end(Signal::SIGTERM);
+        assert!(finds_refusal(&mut by_patroni).await && finds_refusal(&mut by_server).await);
     });
 }

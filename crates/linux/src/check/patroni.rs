@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use hyper::{Method, StatusCode};
 use serde::Deserialize;
+use vipd_core::monitoring::status::NodeCheck;
 use vipd_formats::config::{self, TlsClient};
 use vipd_formats::types::Instant;
 
 use crate::client::http::{Url, ask};
+use crate::net::sockdiag::proxy::listeners;
 use crate::system::clock;
 
 use super::{Kind, Limit, ProbeError, ProbeResult, TlsFiles, http};
@@ -21,12 +23,15 @@ const START_TIME: Duration = Duration::from_secs(5);
 /// For this long, a server that does not run counts as one with another role, as in each switchover.
 /// After that it is no healthy replica. A holder has long given up by then.
 const LONGEST_STOP: Duration = Duration::from_secs(10);
+const USUAL_SERVER_PORT: u16 = 5432;
 
 pub(super) struct Member {
     url: Result<Url, String>,
     settings: TlsClient,
     tls: TlsFiles,
     history: History,
+    /// Where the server listened when the check began to pass.
+    server_ports: Option<Vec<u16>>,
 }
 
 /// What earlier probes have found.
@@ -57,7 +62,8 @@ enum Role {
 impl Member {
     pub(super) fn new(what: &config::Http) -> Self {
         let url = Url::of(what.urls.first().map_or("", String::as_str));
-        Self { url, settings: what.tls.clone(), tls: TlsFiles::IDLE, history: History::default() }
+        let (settings, history) = (what.tls.clone(), History::default());
+        Self { url, settings, tls: TlsFiles::IDLE, history, server_ports: None }
     }
 }
 
@@ -81,11 +87,41 @@ impl Kind for Member {
         let who = url.authority();
         let (status, body) = answer.map_err(|why| {
             self.history.silent_at = Some(clock::now());
-            ProbeError::Unknown(if why.contains(who) { why } else { format!("{who}: {why}") })
+            let why = if why.contains(who) { why } else { format!("{who}: {why}") };
+            let is_down = self.server_ports.as_deref().is_some_and(are_closed);
+            ProbeError::Unknown(if is_down {
+                format!("{}: {why}", NodeCheck::REFUSAL)
+            } else {
+                why
+            })
         })?;
+
         let wanted = url.path().split('?').next().and_then(|path| path.rsplit('/').next());
-        self.history.judge(clock::now(), wanted.unwrap_or_default(), status, &body)
+        let result = self.history.judge(clock::now(), wanted.unwrap_or_default(), status, &body);
+        if result.is_ok() && self.server_ports.is_none() {
+            self.server_ports = server_ports(url.uri().port_u16());
+        }
+        result
     }
+}
+
+/// The usual port of PostgreSQL if that is open, or else the further ports of Patroni's unit.
+fn server_ports(own_port: Option<u16>) -> Option<Vec<u16>> {
+    let all = listeners().ok()?;
+    if all.iter().any(|listener| listener.address.port() == USUAL_SERVER_PORT) {
+        return Some(vec![USUAL_SERVER_PORT]);
+    }
+
+    let own = all.iter().find(|listener| Some(listener.address.port()) == own_port);
+    let cgroup = own.and_then(|listener| listener.cgroup);
+    let of_unit = all.iter().filter(|listener| cgroup.is_some() && listener.cgroup == cgroup);
+    let ports = of_unit.map(|listener| listener.address.port());
+    Some(ports.filter(|port| Some(*port) != own_port).collect())
+}
+
+fn are_closed(ports: &[u16]) -> bool {
+    let Ok(open) = listeners() else { return false };
+    !ports.is_empty() && open.iter().all(|listener| !ports.contains(&listener.address.port()))
 }
 
 impl History {

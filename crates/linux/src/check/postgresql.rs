@@ -6,6 +6,7 @@ use std::io;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
+use vipd_core::monitoring::status::NodeCheck;
 use vipd_formats::config::{Postgresql, ServerRole, TlsClient, Trust};
 use vipd_formats::wire::postgresql::{Message, Refusal, TERMINATE, message, startup};
 use zeroize::Zeroizing;
@@ -21,6 +22,8 @@ use super::{BlockingTask, Kind, Limit, ProbeError, ProbeResult, TlsFiles, tcp};
 const MAX_ANSWER: usize = 64 << 10;
 /// The initial buffer, enough for a login without a password.
 const FIRST_SIZE: usize = 1 << 10;
+/// The error code of a server that starts, recovers or shuts down.
+const CANNOT_CONNECT_NOW: &str = "(57P03)";
 const LATE: &str = "it accepted the connection and does not answer";
 
 pub(super) struct Server {
@@ -151,12 +154,18 @@ impl Kind for Server {
     async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
         let Some(wanted) = self.what.role else { return self.start_up(limit).await };
         let role = match self.role(limit).await {
-            Err(ProbeError::Failed(why)) if self.needs_answer => Err(ProbeError::Unknown(why)),
+            Err(ProbeError::Failed(why)) if self.needs_answer => Err(without_role(why)),
             other => other,
         }?;
         let found = format!("{} is a {}", self.what.address, role.name());
         if role == wanted { Ok(found) } else { Err(ProbeError::Failed(found)) }
     }
+}
+
+/// A server that is only slow or full, or that rejects this login, may well serve its clients.
+fn without_role(why: String) -> ProbeError {
+    let is_refusal = why.ends_with(": refused") || why.ends_with(CANNOT_CONNECT_NOW);
+    ProbeError::Unknown(if is_refusal { format!("{}: {why}", NodeCheck::REFUSAL) } else { why })
 }
 
 async fn ask_role(

@@ -30,7 +30,7 @@ use vipd_core::node::event::{ProxyEvent, ProxyOrder};
 use vipd_formats::config::{Proxy, ProxyKind, Run};
 use vipd_formats::types::GroupId;
 
-pub use unit::{Bus, Unmanageable, may_manage, without_process};
+pub use unit::{Bus, Unmanageable, may_manage, why_not_startable, without_process};
 
 /// How long an answer may take beyond its limit: for one call to a bus that does not answer, or
 /// until a killed process is gone.

@@ -1,5 +1,6 @@
 //! The process and its host: clocks, files, rights, the log, systemd and the watchdog.
 
+pub mod autostart;
 pub mod cgroup;
 pub mod clock;
 pub mod file;

@@ -157,7 +157,7 @@ impl Stage {
                 machine.copy_in(&first.path(file), file, mode).expect("a copy");
             }
         }
-        for command in ["systemctl start vipd", "vipctl wait"] {
+        for command in ["systemctl enable --now vipd", "vipctl wait"] {
             for machine in &self.machines {
                 machine.sh(command);
             }

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use vipd_formats::config::Config;
+use vipd_formats::wire::peer::Keyring;
 
 use crate::monitoring::status::{GroupStatus, Majority, Status, VoterStatus, VotingStatus};
 
@@ -49,6 +50,28 @@ pub fn check_reload(status: &Status, new: &Config) -> Result<(), String> {
         ));
     }
     if new.needs_lease() || !groups.is_empty() { check_leaving_voters(voting, new) } else { Ok(()) }
+}
+
+/// Refuses the keys of a new file if this host would lose one that it hears now. Nothing is known about
+/// the keys of a silent host.
+///
+/// # Errors
+/// Which hosts would be lost, and what to do.
+pub fn check_keys(status: &Status, new: &Config, keys: Option<&Keyring>) -> Result<(), String> {
+    let Some((path, keys)) = new.secret.as_ref().zip(keys) else { return Ok(()) };
+    let mut lost = status.lost_with(&keys.ids().collect::<Vec<_>>());
+    lost.retain(|host| new.find(host).is_ok());
+    if lost.is_empty() {
+        return Ok(());
+    }
+
+    let (path, lost) = (path.display(), lost.join(" and "));
+    Err(format!(
+        "{path} has none of the keys of {lost}, so this host would lose contact. It keeps its old \
+         keys\nPut the old key back as the last line, copy that file to every host, and reload each. \
+         Only then delete the old key. To lose contact on purpose, as with a stolen key, run `vipctl \
+         reload --yes`"
+    ))
 }
 
 /// A host exchanges votes only with the hosts of its file, and the voters choose the next ones. So a

@@ -115,14 +115,25 @@ impl<H: NodeHost> Rollout<H> {
         if in_force.keys.is_none() || in_force.config.voters().any(|voter| is_heard(voter.name)) {
             return None;
         }
-        let hosts = self.look_everywhere(&in_force.config, None).await;
-        let lacks_me = |file: &HostFile| {
-            config::parse(&file.text)
-                .is_ok_and(|(config, _)| config.find(self.host.name()).is_err())
-        };
-        let those = hosts.iter().filter(|(_, file)| file.as_ref().is_ok_and(lacks_me));
-        let names: Vec<_> = those.map(|(name, _)| name.as_str()).collect();
+
+        // While this host joins, the others have the lock, and their next file has it.
+        let (_, without) = self.files_without_me(&in_force.config).await.pop()?;
+        let _permit = self.host.try_lock(&without).await?;
+
+        let those = self.files_without_me(&in_force.config).await;
+        let names: Vec<_> = those.iter().map(|(name, _)| name.as_str()).collect();
         (!names.is_empty()).then(|| message::Applied::NotInFileOf(&names).into())
+    }
+
+    /// The other nodes whose files lack this one, with those files.
+    async fn files_without_me(&self, own: &Config) -> Vec<(String, Config)> {
+        let mut found = Vec::new();
+        for (name, answer) in self.look_everywhere(own, None).await {
+            let config = answer.ok().and_then(|file| config::parse(&file.text).ok());
+            let without = config.filter(|(config, _)| config.find(self.host.name()).is_err());
+            found.extend(without.map(|(config, _)| (name, config)));
+        }
+        found
     }
 
     /// Whether this node knows nothing of the cluster, and got its file after `file` was applied.

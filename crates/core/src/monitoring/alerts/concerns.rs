@@ -1,11 +1,11 @@
-//! How long each kind of warning may last before somebody is told.
+//! What is worth a warning, and how long it may last before somebody is told.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::monitoring::status::Name;
-use crate::monitoring::verdict::{Host, HostState, Problem};
+use crate::monitoring::status::{DecisionStatus, Name};
+use crate::monitoring::verdict::{self, Host, HostState, Level, Problem};
 use crate::node::event::decisions::Topic;
 
 use super::Poll;
@@ -16,8 +16,12 @@ pub(super) enum Urgency {
     Clients,
     /// They would notice it after a failover.
     Failover,
-    /// Somebody may be at work, or nothing depends on it yet.
+    /// Somebody may be at work on that host.
     Low,
+    /// Nothing depends on it yet.
+    Minor,
+    /// An operator has decided it, and may have forgotten that.
+    Reminder,
 }
 
 impl Urgency {
@@ -25,15 +29,21 @@ impl Urgency {
         match self {
             Self::Clients => Duration::from_secs(8),
             Self::Failover => Duration::from_secs(40),
-            Self::Low => Duration::from_mins(10),
+            Self::Low | Self::Minor => Duration::from_mins(10),
+            Self::Reminder => Duration::from_hours(1),
         }
+    }
+
+    /// Whether only an alert of its own tells it. The host that sends another one may not know of it.
+    pub(super) const fn needs_own_alert(self) -> bool {
+        matches!(self, Self::Minor | Self::Reminder)
     }
 }
 
 /// Something that is worth one alert if it lasts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Concern {
-    /// The name of a host, or those of a condition and its host.
+    /// All hosts have the same subject for one cause.
     pub(super) subject: String,
     /// The host to look at.
     #[serde(default)]
@@ -41,36 +51,42 @@ pub(super) struct Concern {
     pub(super) urgency: Urgency,
 }
 
-impl Concern {
-    /// Whether `other` continues this one, so that its time goes on running.
-    pub(super) fn is_same(&self, other: &Self) -> bool {
-        self.subject == other.subject && self.urgency == other.urgency
-    }
-}
-
-/// The subject of all minor warnings together.
-pub(super) const MINOR: &str = "minor warnings";
-
-/// These end by themselves.
-const NEVER: [Name; 2] = [Name::FailedOften, Name::RenewalsLost];
-
 pub(super) fn all(poll: &Poll<'_>) -> Vec<Concern> {
-    let hosts = poll.summary.hosts.iter().filter_map(|host| of_host(poll, host));
-    let problems = poll.problems().filter_map(|problem| of_problem(poll, problem));
-    let mut all: Vec<Concern> = hosts.chain(problems).collect();
+    let mut all: Vec<_> = poll.summary.hosts.iter().flat_map(|host| of_host(poll, host)).collect();
 
-    // Beside any of those, the other warnings are mostly consequences.
-    let counts = |problem: &Problem| NEVER.iter().all(|name| name.as_str() != problem.name);
-    if all.is_empty()
-        && let Some(problem) = poll.problems().find(|problem| counts(problem))
-    {
-        let host = poll.host_of(problem).to_owned();
-        all.push(Concern { subject: MINOR.to_owned(), host, urgency: Urgency::Low });
+    let problems =
+        poll.problems().filter_map(|problem| Some((problem, of_problem(poll, problem)?)));
+    let (minor, urgent): (Vec<_>, Vec<_>) =
+        problems.partition(|(_, concern)| concern.urgency == Urgency::Minor);
+    all.extend(urgent.into_iter().map(|(_, concern)| concern));
+
+    let mut more = Vec::new();
+    for (problem, concern) in minor {
+        if !all.iter().any(|cause| follows_from(poll, problem, cause)) {
+            more.push(concern);
+        }
     }
-    all
+    more.extend(poll.status.decisions.iter().filter_map(|decision| of_decision(poll, decision)));
+    [all, more].concat()
 }
 
-fn of_host(poll: &Poll<'_>, host: &Host) -> Option<Concern> {
+/// The subjects for a host that is lost. The second one is news even if it was unhealthy before.
+pub(super) fn of_lost_host(name: &str) -> [String; 2] {
+    [name.to_owned(), format!("{name} lost")]
+}
+
+/// The subject of a minor warning or a decision. It names no host, because a check or a hook that fails
+/// on several usually has one cause.
+pub(super) fn subject_of(problem: &Problem) -> String {
+    let name = Name::from(problem.name.as_str());
+    if !matches!(name, Name::CheckFailing | Name::CheckUnknown | Name::HookFailed) {
+        return problem.name.clone();
+    }
+    // These texts begin with "check NAME" or "hook NAME".
+    format!("{name} {}", problem.text.split(' ').nth(1).unwrap_or_default())
+}
+
+fn of_host(poll: &Poll<'_>, host: &Host) -> Vec<Concern> {
     let mut decisions = poll.status.decisions.iter();
     let is_in_standby =
         decisions.any(|d| d.topic == Topic::Standby && d.node.as_ref() == Some(&host.name));
@@ -78,24 +94,26 @@ fn of_host(poll: &Poll<'_>, host: &Host) -> Option<Concern> {
     let has_channel = poll.status.voting.is_some() || poll.details.pair.is_some();
     let is_new = has_channel && host.heard.is_none();
 
-    let urgency = match host.state {
-        HostState::Stopped | HostState::NotReady => Urgency::Low,
-        HostState::Silent if is_in_standby || is_new => Urgency::Low,
-        HostState::Silent
-        | HostState::Refused
-        | HostState::Off
-        | HostState::Booting
-        | HostState::Unfit
-        | HostState::Recovering => Urgency::Failover,
+    let concern = |subject, urgency| Concern { subject, host: host.name.clone(), urgency };
+    match host.state {
+        HostState::Stopped | HostState::NotReady => vec![concern(host.name.clone(), Urgency::Low)],
+        HostState::Silent if is_in_standby || is_new => {
+            vec![concern(host.name.clone(), Urgency::Low)]
+        }
+        HostState::Silent | HostState::Refused | HostState::Off | HostState::Booting => {
+            of_lost_host(&host.name).map(|subject| concern(subject, Urgency::Failover)).into()
+        }
+        HostState::Unfit | HostState::Recovering => {
+            vec![concern(host.name.clone(), Urgency::Failover)]
+        }
         HostState::Serves
         | HostState::Ready
         | HostState::Votes
         | HostState::Standby
         | HostState::Banned
         | HostState::Maintenance
-        | HostState::Unknown => return None,
-    };
-    Some(Concern { subject: host.name.clone(), host: host.name.clone(), urgency })
+        | HostState::Unknown => Vec::new(),
+    }
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "most warnings are minor")]
@@ -106,6 +124,8 @@ fn of_problem(poll: &Poll<'_>, problem: &Problem) -> Option<Concern> {
     let is_needed_off = is_about_holder || poll.summary.hosts.len() == 2;
 
     let urgency = match Name::from(problem.name.as_str()) {
+        // These end by themselves, or with the trouble of another group.
+        Name::FailedOften | Name::RenewalsLost | Name::KeptTogether => return None,
         Name::PeerUnfit => {
             return Some(Concern { subject: host.clone(), host, urgency: Urgency::Failover });
         }
@@ -117,14 +137,49 @@ fn of_problem(poll: &Poll<'_>, problem: &Problem) -> Option<Concern> {
         | Name::MovesPaused
         | Name::PortGone
         | Name::BackendDown => Urgency::Clients,
-        Name::PortClosed | Name::NoDefaultRoute | Name::DiskFailing | Name::AddressListDiffers => {
+        Name::PortClosed | Name::NoDefaultRoute | Name::DiskFailing | Name::WouldNotServe => {
             Urgency::Failover
         }
         Name::CannotFence if is_needed_off => Urgency::Failover,
-        _ if problem.explains.iter().any(|name| name == Name::AddressListDiffers.as_str()) => {
-            Urgency::Failover
-        }
-        _ => return None,
+        _ if problem.includes(&Name::AddressListDiffers) => Urgency::Failover,
+        _ => return Some(Concern { subject: subject_of(problem), host, urgency: Urgency::Minor }),
     };
     Some(Concern { subject: format!("{} {host}", problem.name), host, urgency })
+}
+
+/// Whether a minor warning shares the alert of a more urgent concern.
+fn follows_from(poll: &Poll<'_>, problem: &Problem, cause: &Concern) -> bool {
+    const OF_MISSING_VOTES: [Name; 6] = [
+        Name::DecidesAlone,
+        Name::NeverHeardPeer,
+        Name::ReloadWaits,
+        Name::SafetyWaits,
+        Name::VoterNotAdded,
+        Name::VoteLent,
+    ];
+
+    let is_about_whole_host = cause.subject == cause.host;
+    if is_about_whole_host && OF_MISSING_VOTES.iter().any(|name| problem.includes(name)) {
+        return true;
+    }
+
+    // Another host tells its own further faults.
+    let is_same_trouble = problem.host.is_some()
+        || (is_about_whole_host
+            && (problem.severity == Level::Error || problem.includes(&Name::Unfit)));
+    poll.host_of(problem) == cause.host && is_same_trouble
+}
+
+/// A standby, ban or maintenance without an end, while the group has no host to spare.
+fn of_decision(poll: &Poll<'_>, decision: &DecisionStatus) -> Option<Concern> {
+    let is_about_group = decision.group.as_ref().is_none_or(|name| *name == poll.group.name);
+    // The number is unknown during a move, which must not begin the hour again.
+    let may_be_safe = poll.group.may_fail > Some(0) || !poll.group.routers.is_empty();
+    if !is_about_group || may_be_safe || decision.until.is_some() {
+        return None;
+    }
+
+    let problem = verdict::decision(decision);
+    let host = poll.host_of(&problem).to_owned();
+    Some(Concern { subject: subject_of(&problem), host, urgency: Urgency::Reminder })
 }

@@ -75,6 +75,9 @@ pub(super) struct Alert {
     pub(super) since: Instant,
     /// Whether this host heard no other one, so that only its own network may have failed.
     pub(super) was_cut_off: bool,
+    /// The subjects of the concerns that need an alert of their own. No other alert replaces this one.
+    #[serde(default)]
+    pub(super) subjects: Vec<String>,
 }
 
 fn receipt<'a>(hook: &'a str, group: &'a str, kind: Kind) -> Fact<'a> {
@@ -87,9 +90,14 @@ impl Alert {
     }
 
     fn was_sent_by_peer(&self, hook: &str, status: &Status) -> bool {
-        let sent_at = |kind| status.notices.latest(receipt(hook, &self.group, kind));
-        let is_sent = |kind: &Kind| sent_at(*kind).is_some_and(|at| at + SKEW >= self.since);
-        self.kind.equivalents().iter().any(is_sent)
+        let is_sent = |kind: &str| {
+            let sent_at = status.notices.latest(Fact::Sent { hook, group: &self.group, kind });
+            sent_at.is_some_and(|at| at + SKEW >= self.since)
+        };
+        if self.subjects.is_empty() {
+            return self.kind.equivalents().iter().any(|kind| is_sent(kind.word()));
+        }
+        self.subjects.iter().all(|subject| is_sent(subject))
     }
 
     /// Whether to drop this alert: it was raised in a partition, and the holder reports for that time.
@@ -278,11 +286,8 @@ impl Queue {
         let (_, batch) = self.attempt.take()?;
         let Err(why) = result else {
             self.waiting.retain(|alert| !batch.contains(alert));
-            self.receipts.extend(batch.iter().map(|alert| {
-                (receipt(hook, &alert.group, alert.kind).to_string(), alert.raised_at)
-            }));
             for alert in &batch {
-                self.record_delivery(now, alert);
+                self.record_delivery(now, hook, alert);
             }
             (self.failure, self.worked_at) = (None, Some(now));
             return None;
@@ -298,7 +303,12 @@ impl Queue {
         (!was_failing).then_some(event)
     }
 
-    fn record_delivery(&mut self, now: Instant, alert: &Alert) {
+    fn record_delivery(&mut self, now: Instant, hook: &str, alert: &Alert) {
+        for kind in alert.subjects.iter().map(String::as_str).chain([alert.kind.word()]) {
+            let receipt = Fact::Sent { hook, group: &alert.group, kind };
+            self.receipts.insert(receipt.to_string(), alert.raised_at);
+        }
+
         let is_all_clear = alert.kind == Kind::Resolved && alert.severity == Severity::Info;
         let word = if is_all_clear { Word::AllClear } else { Word::Alarm };
         self.last_words.record(now, &alert.group, word);

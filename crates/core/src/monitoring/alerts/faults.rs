@@ -8,13 +8,12 @@ use crate::monitoring::message::Monitoring;
 use crate::monitoring::status::{Condition, Name, Role, Severity, Status};
 use crate::node::event::notice::{Notice, PeerNotices};
 
-const SHARED: [Name; 3] = [Name::DiskFailing, Name::NoDefaultRoute, Name::AlertUndelivered];
-
 /// The faults of this host, for the others.
 pub(super) fn notices(status: &Status) -> Vec<Notice> {
     let mut all = Vec::new();
-    for fault in status.conditions.iter().filter(|c| SHARED.contains(&c.name) && c.about.is_none())
-    {
+    let own =
+        status.conditions.iter().filter(|c| c.about.is_none() && c.severity >= Severity::Warn);
+    for fault in own.filter(|condition| Name::SHARED.contains(&condition.name)) {
         let first_sentence = fault.text.split(". ").next().unwrap_or_default();
         all.push(Notice {
             detail: first_sentence.to_owned(),
@@ -37,7 +36,7 @@ pub(super) fn notices(status: &Status) -> Vec<Notice> {
 }
 
 pub(super) fn add_those_of_peers(status: &mut Status) {
-    for name in SHARED {
+    for name in Name::SHARED {
         // If this host cannot reach the receiver either, one warning is enough.
         if name == Name::AlertUndelivered && status.conditions.iter().any(|c| c.name == name) {
             continue;

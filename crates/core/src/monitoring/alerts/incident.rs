@@ -12,7 +12,7 @@ use crate::monitoring::status::moves::Move;
 use crate::monitoring::status::{Cause, Name, Role};
 use crate::monitoring::verdict::{HostState, State};
 
-use super::concerns::{self, Concern, MINOR, Urgency};
+use super::concerns::{self, Concern, Urgency};
 use super::delivery::{Alert, Kind};
 use super::lasting::LastingVerdict;
 use super::sight::Sight;
@@ -23,6 +23,8 @@ use super::{Poll, words};
 const BOOT_TIME: Duration = Duration::from_mins(1);
 /// A host that learns of a move later than this was away, and leaves the alert to the others.
 const RECENT_MOVE: Duration = Duration::from_secs(15);
+/// Minor warnings that begin within this time probably have one cause.
+const TOGETHER: Duration = Duration::from_secs(30);
 /// For how long nothing must be wrong before an incident ends.
 pub(super) const CALM: Duration = Duration::from_secs(10);
 /// A group flaps if it raises the same alarm for the third time within this time.
@@ -37,17 +39,14 @@ const ALL_CLEAR_TIME: Duration = Duration::from_mins(30);
 const PROBE_TIME: Duration = Duration::from_secs(4);
 
 /// What an alert is about.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) enum News<'a> {
     Down,
     /// This host cannot know whether clients are served.
     CutOff,
     Failover(&'a Move),
-    Warning {
-        /// The hash of the concern's subject.
-        subject: u64,
-        host: &'a str,
-    },
+    /// There is at least one concern.
+    Warning(Vec<Concern>),
     /// A host serves after a time in which none did, and this one did not run.
     Restarted {
         is_calm: bool,
@@ -68,11 +67,11 @@ pub(super) enum News<'a> {
 }
 
 impl News<'_> {
-    pub(super) fn kind(self) -> Kind {
+    pub(super) fn kind(&self) -> Kind {
         match self {
             Self::Down => Kind::Down,
             Self::Failover(_) => Kind::Failover,
-            Self::CutOff | Self::Warning { .. } => Kind::Warning,
+            Self::CutOff | Self::Warning(_) => Kind::Warning,
             Self::Served { .. } | Self::Restarted { is_calm: false } => Kind::Served,
             Self::Resolved { .. } | Self::Restarted { is_calm: true } | Self::Settled => {
                 Kind::Resolved
@@ -166,7 +165,7 @@ impl Incident {
         if matches!(news, News::CutOff) {
             self.cut_off = CutOffAlarm::Sent;
         }
-        Some(words::alert(poll, news, since))
+        Some(words::alert(poll, &news, since))
     }
 
     /// Whether this host will send the all-clear for something.
@@ -184,7 +183,7 @@ impl Incident {
         let calm_for = poll.now.since(self.calm_since?);
         let is_due = (2 * CALM..ALL_CLEAR_TIME).contains(&calm_for) && !self.is_open();
         let is_well = poll.group.state == State::Ok && poll.details.role != Role::VotesOnly;
-        (is_due && is_well).then(|| words::alert(poll, News::Settled, poll.now))
+        (is_due && is_well).then(|| words::alert(poll, &News::Settled, poll.now))
     }
 
     /// The alert of a node that has stopped, if it leaves nobody to serve or to say so.
@@ -209,13 +208,17 @@ impl Incident {
         // A witness knows too little about the nodes, and they report for themselves.
         if poll.details.role != Role::VotesOnly {
             for concern in concerns::all(poll) {
-                let known = before.iter().find(|(known, _)| known.is_same(&concern));
+                let known = before.iter().find(|(known, _)| {
+                    (&known.subject, known.urgency) == (&concern.subject, concern.urgency)
+                });
                 self.concerns.push((concern, known.map_or(poll.now, |(_, since)| *since)));
             }
         }
 
-        let mut subjects = self.concerns.iter().map(|(concern, _)| concern.subject.as_str());
-        let has_concern = subjects.any(|subject| subject != MINOR || self.was_told(MINOR));
+        // What nobody has heard of yet does not hold up the end of other trouble.
+        let counts =
+            |concern: &Concern| !concern.urgency.needs_own_alert() || self.was_told(concern);
+        let has_concern = self.concerns.iter().any(|(concern, _)| counts(concern));
         if has_concern || poll.group.state == State::NotServed {
             self.calm_since = None;
         } else {
@@ -227,14 +230,12 @@ impl Incident {
             && poll.now >= open.last_alarm + CALM
             && (has_concern || self.summary_at.is_some())
         {
-            open.told.retain(|told| {
-                told == MINOR || self.concerns.iter().any(|(concern, _)| concern.subject == *told)
-            });
+            open.told.retain(|told| self.concerns.iter().any(|(now, _)| now.subject == *told));
         }
     }
 
-    fn was_told(&self, subject: &str) -> bool {
-        self.open.as_ref().is_some_and(|open| open.told.contains(subject))
+    fn was_told(&self, concern: &Concern) -> bool {
+        self.open.as_ref().is_some_and(|open| open.told.contains(&concern.subject))
     }
 
     /// Whether it is this host's turn to say that it sees no holder.
@@ -307,36 +308,11 @@ impl Incident {
             return Some((News::Served { outage }, alarm));
         }
 
-        if let Some(moved) = &poll.details.moved
-            && moved.since > self.moves_from
-            && now < moved.since + RECENT_MOVE
-            && moved.is_failover()
-        {
-            // Without a lease, a backup also takes over when it is cut off itself.
-            let may_be_cut_off = poll.details.lease.is_none() && moved.cause == Cause::HostSilent;
-            if may_be_cut_off && now < moved.since + PROBE_TIME {
-                return None;
-            }
-            self.moves_from = now;
-            let gap = Duration::from_millis(moved.gap_ms.unwrap_or(0));
-            self.raise(now, moved.since.before(gap)).told.extend(moved.from.clone());
-
-            // After a pause, the messages that have waited make a move seem newer than it is.
-            let was_paused = poll.status.conditions.iter().any(|c| c.name == Name::Stalled);
-            let is_misdated = was_paused && poll.details.role != Role::Active;
-            let since = if is_misdated { now.before(FLAP_WINDOW) } else { moved.since };
-            return Some((News::Failover(moved), since));
+        if let Some(moved) = poll.details.moved.as_ref().filter(|moved| self.is_new(now, moved)) {
+            return self.after_failover(poll, moved);
         }
-
-        let is_due = |(concern, since): &&(Concern, Instant)| {
-            now >= *since + concern.urgency.delay() && !self.was_told(&concern.subject)
-        };
-        if let Some((concern, since)) = self.concerns.iter().find(is_due).cloned() {
-            let mut hosts = poll.summary.hosts.iter().map(|host| host.name.as_str());
-            let host = hosts.find(|name| *name == concern.host).unwrap_or(&poll.status.node);
-            let news = News::Warning { subject: name_hash(&concern.subject), host };
-            self.raise(now, since).told.insert(concern.subject);
-            return Some((news, since));
+        if let Some(warning) = self.due_warning(now) {
+            return Some(warning);
         }
 
         if now < self.calm_since? + CALM || self.summary_at.is_some() {
@@ -345,14 +321,66 @@ impl Incident {
         self.resolve()
     }
 
+    fn is_new(&self, now: Instant, moved: &Move) -> bool {
+        moved.is_failover() && moved.since > self.moves_from && now < moved.since + RECENT_MOVE
+    }
+
+    fn after_failover<'a>(
+        &mut self,
+        poll: &Poll<'_>,
+        moved: &'a Move,
+    ) -> Option<(News<'a>, Instant)> {
+        let now = poll.now;
+        // Without a lease, a backup also takes over when it is cut off itself.
+        let may_be_cut_off = poll.details.lease.is_none() && moved.cause == Cause::HostSilent;
+        if may_be_cut_off && now < moved.since + PROBE_TIME {
+            return None;
+        }
+        self.moves_from = now;
+
+        // In a switchover, the old primary is healthy, and only has another role now.
+        let mut replicas = poll.details.candidates.iter().filter(|node| node.awaits_role);
+        let was_given_up = matches!(moved.cause, Cause::Unfit | Cause::Health);
+        if was_given_up && replicas.any(|node| Some(&node.node) == moved.from.as_ref()) {
+            return None;
+        }
+
+        let gap = Duration::from_millis(moved.gap_ms.unwrap_or(0));
+        let old_holder = moved.from.iter().flat_map(|name| concerns::of_lost_host(name));
+        self.raise(now, moved.since.before(gap)).told.extend(old_holder);
+
+        // After a pause, the messages that have waited make a move seem newer than it is.
+        let is_misdated = poll.has_condition(&Name::Stalled) && poll.details.role != Role::Active;
+        let since = if is_misdated { now.before(FLAP_WINDOW) } else { moved.since };
+        Some((News::Failover(moved), since))
+    }
+
+    /// A concern that has lasted, with those that have begun at about the same time.
+    fn due_warning(&mut self, now: Instant) -> Option<(News<'static>, Instant)> {
+        let due_at = |at: Instant| {
+            let untold = self.concerns.iter().filter(|(concern, _)| !self.was_told(concern));
+            untold.filter(move |(concern, since)| at >= *since + concern.urgency.delay())
+        };
+        let (first, since) = due_at(now).next()?.clone();
+
+        let mut all = vec![first];
+        if all[0].urgency.needs_own_alert() {
+            let others = due_at(now + TOGETHER).map(|(concern, _)| concern.clone());
+            all = others.filter(|concern| concern.urgency.needs_own_alert()).collect();
+        }
+        self.raise(now, since).told.extend(all.iter().map(|concern| concern.subject.clone()));
+        Some((News::Warning(all), since))
+    }
+
     /// Opens an incident, or adds to the open one. The alarm describes all that is wrong now.
     fn raise(&mut self, now: Instant, since: Instant) -> &mut Open {
         self.calm_since = None;
         let open = self.open.get_or_insert_with(|| Open { since, ..Open::default() });
         open.last_alarm = now;
 
-        let subjects = self.concerns.iter().map(|(concern, _)| &concern.subject);
-        open.told.extend(subjects.filter(|subject| *subject != MINOR).cloned());
+        let covered =
+            self.concerns.iter().filter(|(concern, _)| !concern.urgency.needs_own_alert());
+        open.told.extend(covered.map(|(concern, _)| concern.subject.clone()));
         open
     }
 
@@ -369,8 +397,8 @@ impl Incident {
         let flaps = self.summary_at.is_some();
         let was_down_sent = std::mem::take(&mut self.is_down_sent);
 
-        let alarm = match news {
-            News::Served { outage } => {
+        let alarm = match &news {
+            &News::Served { outage } => {
                 // It should not be the last word before an outage that is held back.
                 let may_mislead = flaps && has_repeated((Kind::Down, None)) && outage < LONG_OUTAGE;
                 return (was_down_sent && !may_mislead).then_some(news);
@@ -382,7 +410,7 @@ impl Incident {
                 return Some(news);
             }
             News::Down | News::CutOff | News::Failover(_) => (news.kind(), None),
-            News::Warning { subject, .. } => (Kind::Warning, Some(subject)),
+            News::Warning(all) => (Kind::Warning, Some(name_hash(&all[0].subject))),
         };
         let repeats = has_repeated(alarm);
         self.alarms.push((alarm, now));

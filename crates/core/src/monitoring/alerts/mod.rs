@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `sight` | whether this host has the evidence to speak of clients |
 //! | `lasting` | which changes of a verdict last |
-//! | `concerns` | how long each kind of warning may last before somebody is told |
+//! | `concerns` | what is worth a warning, and after what time |
 //! | `incident` | which alerts a group raises |
 //! | `start` | whether vipd has started during an outage |
 //! | `words` | what they say |

@@ -6,9 +6,10 @@ use vipd_formats::types::Instant;
 
 use crate::monitoring::message::duration::format_duration;
 use crate::monitoring::status::{AddressAnswer, Name, Note, Severity};
-use crate::monitoring::verdict::State;
+use crate::monitoring::verdict::{Problem, State};
 
 use super::Poll;
+use super::concerns::subject_of;
 use super::delivery::{Alert, Kind};
 use super::incident::News;
 use super::lasting::Change;
@@ -56,14 +57,14 @@ fn seconds(time: Duration) -> String {
     }
 }
 
-pub(super) fn alert(poll: &Poll<'_>, news: News<'_>, since: Instant) -> Alert {
+pub(super) fn alert(poll: &Poll<'_>, news: &News<'_>, since: Instant) -> Alert {
     let (node, is_blind) = (&poll.status.node, poll.sight() == Sight::Blind);
     let state = if is_blind { State::Warning } else { poll.group.state };
     // The first sentence becomes the subject of a mail.
     let (label, least) = match news {
         News::Failover(_) => ("FAILOVER".to_owned(), Severity::Warn),
         News::Flapping { .. } => (format!("FLAPPING, now {}", state.word()), Severity::Warn),
-        News::Warning { host, .. } => (format!("WARNING, look at {host}"), Severity::Warn),
+        News::Warning(all) => (format!("WARNING, look at {}", all[0].host), Severity::Warn),
         News::Served { .. } | News::Restarted { .. } => {
             (format!("SERVED AGAIN, now {}", state.word()), Severity::Info)
         }
@@ -72,17 +73,24 @@ pub(super) fn alert(poll: &Poll<'_>, news: News<'_>, since: Instant) -> Alert {
         }
     };
 
-    let mut paragraphs = Vec::from_iter(what_happened(poll, news));
-    let mut problems: Vec<_> = poll.problems().collect();
-    if let News::Warning { host, .. } = news {
-        problems.sort_by_key(|problem| poll.host_of(problem) != host);
+    let concerns = if let News::Warning(all) = news { all.as_slice() } else { &[] };
+    let own = concerns.iter().filter(|concern| concern.urgency.needs_own_alert());
+    let subjects: Vec<_> = own.map(|concern| concern.subject.clone()).collect();
+
+    let is_subject = |problem: &Problem| subjects.contains(&subject_of(problem));
+    let mut problems: Vec<_> = poll.summary.problems.iter().collect();
+    problems.retain(|problem| problem.troubles(&poll.group.name) || is_subject(problem));
+    if let Some(first) = concerns.first() {
+        problems.sort_by_key(|problem| (!is_subject(problem), poll.host_of(problem) != first.host));
     } else if is_blind {
         // These say what clients get, which this host cannot know.
         problems.retain(|problem| problem.name != Name::NobodyServes.as_str());
     }
-    problems.truncate(MAX_PROBLEMS);
+    problems.truncate(MAX_PROBLEMS.max(subjects.len()));
+
+    let mut paragraphs = Vec::from_iter(what_happened(poll, news));
     paragraphs.extend(problems.iter().map(|problem| format!("{node} reports: {}.", problem.text)));
-    if state == State::Warning && poll.problems().next().is_none() {
+    if state == State::Warning && poll.problems().next().is_none() && subjects.is_empty() {
         paragraphs.extend(unready_hosts(poll));
     }
     if severity(state).max(least) > Severity::Info {
@@ -98,6 +106,7 @@ pub(super) fn alert(poll: &Poll<'_>, news: News<'_>, since: Instant) -> Alert {
         raised_at: poll.now,
         since,
         was_cut_off: poll.summary.is_cut_off(),
+        subjects,
     }
 }
 
@@ -149,6 +158,7 @@ pub(super) fn last(poll: &Poll<'_>) -> Alert {
         raised_at: poll.now,
         since: poll.now,
         was_cut_off: false,
+        subjects: Vec::new(),
     }
 }
 
@@ -159,13 +169,13 @@ fn unready_hosts<'a>(poll: &Poll<'a>) -> impl Iterator<Item = String> + use<'a> 
 }
 
 /// What clients notice, unless the verdict or the first problem says that.
-fn what_happened(poll: &Poll<'_>, news: News<'_>) -> Option<String> {
-    Some(match news {
+fn what_happened(poll: &Poll<'_>, news: &News<'_>) -> Option<String> {
+    Some(match *news {
         News::Down if poll.group.holder.is_none() && poll.summary.is_cut_off() => {
             "Clients probably get no answer.".to_owned()
         }
         News::Down if poll.group.holder.is_none() => "Clients get no answer.".to_owned(),
-        News::Down | News::Warning { .. } => return None,
+        News::Down | News::Warning(_) => return None,
         News::CutOff => guess(poll),
         News::Restarted { .. } => {
             "Clients are served again, after a time in which no host served them.".to_owned()

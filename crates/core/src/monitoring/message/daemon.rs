@@ -9,7 +9,7 @@ use std::path::Path;
 
 use crate::monitoring::status::{HookCall, HookStatus};
 
-use super::monitoring::WITHOUT_DISK;
+use super::monitoring::{WITHOUT_DISK, WITHOUT_SERVICE, WITHOUT_VIPD};
 use super::network::{CANNOT_SERVE, USE_THE_UNIT};
 use super::{HARMLESS, Name, Words, error, info, warn};
 
@@ -26,6 +26,8 @@ pub enum Host<'a> {
     MemoryNotLocked(Why<'a>),
     VirtualClock { source: &'a str },
     ClockJumped { seconds: i64 },
+    NotEnabled { unit: &'a str },
+    CannotStart { what: &'a str, why: &'a str, step: &'a str },
 }
 
 impl From<Host<'_>> for Words {
@@ -83,6 +85,18 @@ impl From<Host<'_>> for Words {
                 ),
                 "After a pause, two hosts may have served for a moment",
                 "Compare `vipctl events` on the hosts",
+            ),
+            Host::NotEnabled { unit } => warn(
+                Name::NotEnabled,
+                format!("{unit} is not enabled, so it does not start at boot"),
+                WITHOUT_VIPD,
+                format!("Run `systemctl enable {unit}`"),
+            ),
+            Host::CannotStart { what, why, step } => warn(
+                Name::WouldNotServe,
+                format!("vipd cannot start {what}: {why}"),
+                WITHOUT_SERVICE,
+                step,
             ),
         }
     }
@@ -242,10 +256,12 @@ pub enum File<'a> {
     Mistakes(&'a Path),
     KeysEdited(&'a Path),
     OtherKeys(&'a Path),
+    KeysOfNobody { path: &'a Path, hosts: &'a [&'a str] },
     Unusable(Why<'a>),
     HostRenamed { host: &'a str, node: &'a str },
     ReloadRefused(&'a str),
     RefusedByWitness(Why<'a>),
+    UnusedWitness(&'a str),
 }
 
 impl From<File<'_>> for Words {
@@ -280,6 +296,12 @@ impl From<File<'_>> for Words {
                     path.display()
                 ),
             ),
+            File::KeysOfNobody { path, hosts } => warn(
+                Name::FileNotLoaded,
+                format!("{} has none of the keys of {}", path.display(), hosts.join(" and ")),
+                "The old keys are in force, but after a restart of vipd, this host would lose contact",
+                "Put the old key back, and follow \"Change the key\" in operations.md",
+            ),
             File::Unusable(why) => warn(
                 Name::CannotRestart,
                 format!("vipd runs, but its next start would fail: {why}"),
@@ -307,6 +329,12 @@ impl From<File<'_>> for Words {
                 format!("this witness cannot use the file of a cluster: {why}"),
                 "That cluster has one voter less, so it survives fewer failures",
                 "Correct the file; the witness reads it again by itself",
+            ),
+            File::UnusedWitness(name) => warn(
+                Name::WitnessUnused,
+                format!("the witness {name} has no effect, because no group has a lease"),
+                "Two hosts serve at once while the network between them is cut",
+                "To turn the lease on, run `vipctl migrate --finish` on a node. Or remove the witness",
             ),
         }
     }

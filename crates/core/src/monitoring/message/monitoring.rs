@@ -7,6 +7,9 @@ use super::{APPLY_FILE, Name, Words, warn};
 pub(super) const WITHOUT_DISK: &str =
     "Requests may fail if the proxy needs that disk, as nginx does for uploads";
 const WITHOUT_ROUTE: &str = "While it has the address, clients in other networks get no answer";
+pub(super) const WITHOUT_SERVICE: &str = "After a failover to this host, clients may be refused";
+pub(super) const WITHOUT_VIPD: &str =
+    "After its next reboot, this host would neither serve nor vote";
 const NOT_TOLD: &str = "Clients are not affected, but nobody may hear of an outage";
 
 pub(crate) enum Monitoring<'a> {
@@ -71,14 +74,23 @@ impl From<Monitoring<'_>> for Words {
             )
             .about(node),
             Monitoring::OfPeer { node, name, what } => {
-                let (what, effect) = if name == Name::NoDefaultRoute {
-                    (what.replacen("this host", node, 1), WITHOUT_ROUTE)
+                let effect = if name == Name::NoDefaultRoute {
+                    WITHOUT_ROUTE
                 } else if name == Name::DiskFailing {
-                    (format!("on {node}, {what}"), WITHOUT_DISK)
+                    WITHOUT_DISK
+                } else if name == Name::AlertUndelivered {
+                    NOT_TOLD
+                } else if name == Name::WouldNotServe {
+                    WITHOUT_SERVICE
                 } else {
-                    (format!("on {node}, {what}"), NOT_TOLD)
+                    WITHOUT_VIPD
                 };
-                warn(name, what, effect, format!("Run `vipctl status` on {node}")).about(node)
+                let what = match what.strip_prefix("this host ") {
+                    Some(rest) => format!("{node} {rest}"),
+                    None => format!("on {node}, {what}"),
+                };
+                let step = format!("Run `vipctl status` on {node}");
+                warn(name, what, effect.replace("this host", node), step).about(node)
             }
         }
     }

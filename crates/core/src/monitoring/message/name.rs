@@ -147,11 +147,14 @@ names! {
     ReloadRefused = "reload-refused",
     FileNotLoaded = "file-not-loaded",
     CannotRestart = "cannot-restart",
+    NotEnabled = "not-enabled",
+    WouldNotServe = "would-not-serve",
     FileNotTaken = "file-not-taken",
     FileTaken = "file-taken",
     HostRenamed = "host-renamed",
     HostRemoved = "host-removed",
     WitnessRemoved = "witness-removed",
+    WitnessUnused = "witness-unused",
     FilesPortClosed = "files-port-closed",
     HttpUnavailable = "http-unavailable",
     HookFailed = "hook-failed",
@@ -247,6 +250,22 @@ names! {
 }
 
 impl Name {
+    /// The warnings that only one host can find, and that every host shows.
+    pub(crate) const SHARED: [Self; 7] = [
+        Self::DiskFailing,
+        Self::NoDefaultRoute,
+        Self::AlertUndelivered,
+        Self::WouldNotServe,
+        Self::CannotRestart,
+        Self::NotEnabled,
+        Self::FileNotLoaded,
+    ];
+
+    /// Whether some clients would not be served by the host that it is about.
+    pub fn is_flaw(&self) -> bool {
+        matches!(self, Self::PortClosed | Self::NoDefaultRoute | Self::ClientsWaiting)
+    }
+
     /// Whether it is about the fencing of a node. This includes names of other versions.
     pub fn is_fencing(&self) -> bool {
         self.as_str().starts_with("fence-")

@@ -426,7 +426,7 @@ impl From<Majority<'_>> for Words {
                 Name::VoterNotVoting,
                 format!("vipd runs on {node}, but does not vote"),
                 "One host fewer may fail",
-                format!("Run `vipctl status` on {node}: it probably cannot write to /var/lib/vipd"),
+                format!("Run `vipctl status` on {node}, which names the cause"),
             ),
             Majority::VoteLent { by, to } => {
                 let host = by.unwrap_or("this host");

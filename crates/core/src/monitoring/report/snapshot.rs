@@ -94,6 +94,7 @@ impl View<'_> {
             commit: None,
             builds: Vec::new(),
             notices: PeerNotices::default(),
+            keys_of_peers: Vec::new(),
         }
     }
 

@@ -81,6 +81,16 @@ pub struct NodeCheck {
     pub found: String,
 }
 
+impl NodeCheck {
+    /// A check of a database's role says this if it has proof. The other hosts only get its words.
+    pub const REFUSAL: &str = "the database refuses clients";
+
+    /// Whether the role is unknown because the database refuses clients.
+    pub(crate) fn finds_refusal(&self) -> bool {
+        self.verdict.is_none() && self.found.contains(Self::REFUSAL)
+    }
+}
+
 /// A group without a lease whose nodes share a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -15,6 +15,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use vipd_formats::config::{EffectKind, Safety};
 use vipd_formats::types::{Family, Instant, Priority, Version, VoterIx, VrId};
+use vipd_formats::wire::peer::KeyId;
 
 use super::status::moves::Move;
 use super::status::renamed::{Candidates, Epoch};
@@ -96,6 +97,9 @@ pub struct Status {
     /// What the other nodes tell the monitor of this one.
     #[serde(skip)]
     pub notices: PeerNotices,
+    /// The hosts that this one hears now, each with the keys that it has.
+    #[serde(skip)]
+    pub keys_of_peers: Vec<(String, Vec<KeyId>)>,
 }
 
 #[allow(clippy::unnecessary_wraps, reason = "the default of an optional field")]
@@ -132,6 +136,17 @@ impl Status {
     /// a message every two seconds.
     pub fn has_just_heard(&self, host: &str) -> bool {
         self.last_heard(host).is_some_and(|at| self.now < at + Self::SILENCE)
+    }
+
+    /// The hosts that this one hears now, and would not hear with only these keys.
+    pub fn lost_with(&self, keys: &[KeyId]) -> Vec<&str> {
+        let mut lost = Vec::new();
+        for (host, theirs) in &self.keys_of_peers {
+            if !theirs.iter().any(|key| keys.contains(key)) {
+                lost.push(host.as_str());
+            }
+        }
+        lost
     }
 
     /// When this host has started or last loaded a file.
@@ -866,9 +881,11 @@ pub struct Condition {
 }
 
 impl Condition {
-    /// Whether some clients would not be served by the host that it is about.
-    pub fn is_flaw(&self) -> bool {
-        matches!(self.name, Name::PortClosed | Name::NoDefaultRoute | Name::ClientsWaiting)
+    /// Whether its host would not serve after a takeover, or would not be back after a reboot.
+    pub(crate) fn is_obstacle(&self) -> bool {
+        let is_of_start =
+            matches!(self.name, Name::CannotRestart | Name::NotEnabled | Name::FileNotLoaded);
+        (is_of_start || self.name == Name::WouldNotServe) && self.severity >= Severity::Warn
     }
 
     /// Whether it shows that the files of the hosts differ, as they do for a moment in each change.

@@ -18,6 +18,10 @@ const CAUSES: &[(Name, &[Name])] = &[
             Name::NobodyServes,
         ],
     ),
+    (
+        Name::WitnessUnused,
+        &[Name::VoterSilent, Name::NoMajority, Name::Unsettled, Name::NobodyServes],
+    ),
     (Name::VoteLent, &[Name::NobodyServes, Name::InDoubt, Name::VoterSilent, Name::NoMajority]),
     (Name::DecidesAlone, &[Name::VoterSilent, Name::PeerUnreachable]),
     (Name::SelfFencing, &[Name::AddressStuck, Name::ProxyStuck]),
@@ -54,6 +58,8 @@ const CAUSES: &[(Name, &[Name])] = &[
     ),
     (Name::Twin, &[Name::DuplicateNode]),
     (Name::AddressNotHeld, &[Name::AddressListDiffers]),
+    (Name::WouldNotServe, &[Name::HookFailed]),
+    (Name::ReloadRefused, &[Name::FileNotLoaded, Name::CannotRestart]),
     (Name::FileNotTaken, &[Name::ConfigurationDiffers, Name::FileNotLoaded]),
     (
         Name::ConfigurationDiffers,
@@ -167,7 +173,10 @@ pub(super) fn causes<'a>(
                 || cause.groups.iter().all(|group| known.groups.contains(group));
             // Conditions about different hosts have different causes.
             let (theirs, own) = (&known.condition.about, &cause.condition.about);
-            let same_host = theirs.is_none() || own.is_none() || theirs == own;
+            let is_fault_of_one_host =
+                [&known.condition.name, name].into_iter().any(|name| Name::SHARED.contains(name));
+            let same_host =
+                theirs == own || (!is_fault_of_one_host && (theirs.is_none() || own.is_none()));
             explains.contains(name) && same_group && same_host
         };
         if let Some(known) = causes.iter_mut().find(is_explained) {

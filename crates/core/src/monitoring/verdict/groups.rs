@@ -35,6 +35,14 @@ fn failing_check(group: &GroupStatus) -> Option<String> {
     failing.next().map(|check| check.name.clone())
 }
 
+/// The check that has found the database of the holder refusing clients. That moves nothing, because no
+/// other host has the role.
+fn refusing_database(group: &GroupStatus) -> Option<String> {
+    let holders = group.candidates.iter().filter(|node| node.holds && group.follows_database);
+    let check = holders.flat_map(|node| &node.checks).find(|check| check.finds_refusal())?;
+    Some(check.name.clone())
+}
+
 /// The machine that answers or advertises for a group that this host serves.
 pub(super) fn second_holder(group: &GroupStatus) -> Option<String> {
     let shows_one = |c: &&Condition| matches!(c.name, Name::TwoHolders | Name::AddressConflict);
@@ -59,7 +67,7 @@ fn sound_backups(status: &Status, group: &GroupStatus) -> Option<usize> {
 
     let is_flawed = |backup: &CandidateStatus| {
         conditions()
-            .any(|c| c.is_flaw() && *c.about.as_ref().unwrap_or(&status.node) == backup.node)
+            .any(|c| c.name.is_flaw() && *c.about.as_ref().unwrap_or(&status.node) == backup.node)
     };
     let is_able = |backup: &CandidateStatus| {
         backup.priority > Some(Priority::LEAST) || backup.is_ready_backup || backup.awaits_role
@@ -100,6 +108,7 @@ pub(super) fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bo
     // The holder knows which of its failing checks count.
     let may_be_unfit = known_standing.is_none_or(Standing::is_unfit);
     let failing_check = if may_be_unfit { failing_check(group) } else { None };
+    let failing_check = failing_check.or_else(|| refusing_database(group));
     let is_stalled = known_standing == Some(Standing::Stalled);
     let unfit = group.candidates.iter().any(|s| s.holds && s.priority == Some(Priority::LEAST));
 
@@ -107,7 +116,10 @@ pub(super) fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bo
     let decides_alone = voting.and_then(|voting| voting.decides_alone.clone());
     let voters = voting.iter().flat_map(|voting| &voting.voters);
     let overdue = voters.filter(|v| v.alive && v.settled && is_overdue(status, v)).count();
-    let sound = sound_backups(status, group).unwrap_or(usize::MAX);
+    // It moves nothing, so that very host may be the next holder.
+    let obstacle = status.conditions.iter().find(|condition| condition.is_obstacle()).cloned();
+    let sound =
+        if obstacle.is_some() { 0 } else { sound_backups(status, group).unwrap_or(usize::MAX) };
     let may_fail = group.may_fail.map(|count| count.saturating_sub(overdue).min(sound));
     // Two leased hosts can never lose one. That is by design, so it is no warning.
     let exposed = may_fail == Some(0) && (!is_whole || maintenance || decides_alone.is_some());
@@ -158,5 +170,6 @@ pub(super) fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bo
         drain: group.drain.clone(),
         follows_database: group.follows_database,
         unwatched: group.unwatched,
+        obstacle,
     }
 }

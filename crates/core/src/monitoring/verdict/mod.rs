@@ -147,7 +147,7 @@ fn cluster(status: &Status, now: Now, only: Option<&str>) -> Summary {
 }
 
 /// A decision that is in force, with its author, its reason and the command that ends it.
-fn decision(decision: &DecisionStatus) -> Problem {
+pub(super) fn decision(decision: &DecisionStatus) -> Problem {
     let DecisionStatus { topic, node, group, by, why, at_ms, ends_with, .. } = decision;
     let about = About { topic: *topic, node: node.clone(), group: group.clone() };
     let why = if why.is_empty() { String::new() } else { format!(": {why}") };

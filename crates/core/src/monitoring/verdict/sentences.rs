@@ -159,6 +159,14 @@ fn safety(group: &Group, summary: &Summary) -> Option<String> {
 
     Some(match group.may_fail {
         _ if group.maintenance => "Maintenance: NO OTHER HOST TAKES OVER if it fails".to_owned(),
+        _ if let Some(obstacle) = &group.obstacle => {
+            let host = obstacle.about.as_ref().unwrap_or(&summary.node);
+            if obstacle.name == Name::WouldNotServe {
+                format!("NOT SAFE: {host} may not serve after a failover")
+            } else {
+                format!("NOT SAFE: {host} would not be back after a reboot")
+            }
+        }
         _ if let Some(host) = &group.decides_alone => {
             format!("NOT SAFE IF {host} FAILS, because no other host has a vote now")
         }

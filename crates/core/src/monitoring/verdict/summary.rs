@@ -4,7 +4,9 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use vipd_formats::types::Instant;
 
-use crate::monitoring::status::{ProxyState, Reported, Severity, Standing, Status};
+use crate::monitoring::status::{
+    Condition, Name, ProxyState, Reported, Severity, Standing, Status,
+};
 use crate::node::event::drain::DrainStatus;
 
 /// The version of the JSON that `vipctl` prints. It rises when a key is removed or changes its
@@ -167,6 +169,9 @@ pub struct Group {
     /// Whether it has neither a proxy nor a check, so that a failed service moves nothing.
     #[serde(default)]
     pub unwatched: bool,
+    /// What would keep a host from serving after a takeover or a reboot. `problems` has it, too.
+    #[serde(skip)]
+    pub obstacle: Option<Condition>,
 }
 
 impl Group {
@@ -301,6 +306,11 @@ impl Problem {
     pub fn troubles(&self, group: &str) -> bool {
         let is_about = self.groups.is_empty() || self.groups.iter().any(|name| name == group);
         is_about && self.severity >= Level::Warn
+    }
+
+    /// Whether it is this condition, or its cause.
+    pub fn includes(&self, name: &Name) -> bool {
+        self.name == name.as_str() || self.explains.iter().any(|effect| effect == name.as_str())
     }
 }
 

@@ -184,3 +184,30 @@ fn a_host_with_late_reports_does_not_count_for_the_rest_of_a_long_lease() {
         assert_eq!(summary.groups[0].state == State::Ok, silent_ms < 3000, "{silent_ms}");
     }
 }
+
+#[test]
+fn a_holder_whose_database_refuses_clients_is_down() {
+    for (found, expected) in [(NodeCheck::REFUSAL, State::NotServed), ("no answer", State::Ok)] {
+        let mut status = status("require", [true, false]);
+        status.groups[0].follows_database = true;
+        let check = &mut status.groups[0].candidates[0].checks[0];
+        (check.verdict, check.found) = (None, found.to_owned());
+        assert_eq!(summary(&status).groups[0].state, expected, "{found}");
+    }
+}
+
+#[test]
+fn an_obstacle_on_any_host_is_not_safe_but_a_mere_edit_is() {
+    for (name, severity, outlook) in [
+        ("would-not-serve", Severity::Warn, "NOT SAFE: hap2 may not serve"),
+        ("file-not-loaded", Severity::Warn, "NOT SAFE: hap2 would not be back"),
+        ("file-not-loaded", Severity::Info, "Safe if 1"),
+        ("hook-failed", Severity::Warn, "Safe if 1"),
+    ] {
+        let mut status = status("warn", [true, true]);
+        status.groups[0].may_fail = Some(1);
+        status.conditions = vec![condition(name, severity, "hap2")];
+        let group = summary(&status).groups.remove(0);
+        assert!(group.outlook.starts_with(outlook), "{name}: {}", group.outlook);
+    }
+}

@@ -5,7 +5,7 @@
 
 use super::build::{self, BuildMessage};
 use super::datagram::{Header, Kind, ROOM, unreadable};
-use super::keys::{Cluster, Keyring, Nonce, Seal};
+use super::keys::{Cluster, KeyId, Keyring, Nonce, Seal};
 use super::link::{Link, PATHS};
 use super::record::{self, RecordMessage};
 use super::{Dropped, Entry, Head, Message, codec};
@@ -156,6 +156,11 @@ impl Channel {
     pub fn heard(&self, voter: VoterIx, path: usize) -> Option<Instant> {
         debug_assert!(path < PATHS);
         self.links.get(voter.index())?.heard(path)
+    }
+
+    /// The keys that `voter` has named in its last handshake, unless it has been silent since that time.
+    pub fn keys_if_heard(&self, voter: VoterIx, since: Instant) -> Option<&[KeyId]> {
+        self.links.get(voter.index())?.keys_if_heard(since)
     }
 
     /// When to call [`tick`](Self::tick) next; `None` if there is no other voter.

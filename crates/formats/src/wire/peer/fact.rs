@@ -54,7 +54,8 @@ pub enum Fact<'a> {
     Tries { hook: &'a str },
     /// The hook has worked for it at that time.
     Works { hook: &'a str },
-    /// It has delivered an alert of this kind, which was raised at that time.
+    /// It has delivered an alert of this kind, which was raised at that time. Since 0.6.0, the kind may
+    /// also be the subject of a minor warning.
     Sent { hook: &'a str, group: &'a str, kind: &'a str },
     /// The last alert that any host has delivered is an alarm. Since 0.5.0.
     LastAlarm { hook: &'a str, group: &'a str },

@@ -178,6 +178,12 @@ impl Link {
         self.paths.get(path).copied().flatten()
     }
 
+    /// The keys of the peer, unless it has been silent since that time.
+    pub(super) fn keys_if_heard(&self, since: Instant) -> Option<&[KeyId]> {
+        let session = self.sessions.last().filter(|_| self.heard >= since)?;
+        Some(&session.their_keys)
+    }
+
     /// When [`tick`](Self::tick) has something to do.
     pub(super) fn deadline(&self) -> Instant {
         self.duplicate_until.map_or(self.due, |until| until.min(self.due))

@@ -24,7 +24,7 @@ pub(super) struct Session {
     /// Our number of each voter in the other end's file; empty if the numbers are the same.
     pub(super) numbers: Vec<VoterIx>,
     /// The keys of the other end.
-    their_keys: Vec<KeyId>,
+    pub(super) their_keys: Vec<KeyId>,
     /// All our keys, newest first. The other end may use one before we know that it has it.
     keys: Vec<Pair>,
     id_in: u32,

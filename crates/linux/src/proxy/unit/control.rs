@@ -26,6 +26,9 @@ pub enum Unmanageable {
     /// The host does not have it.
     #[error("there is no such unit on this host")]
     Missing,
+    /// systemd starts it for nobody.
+    #[error("it is masked")]
+    Masked,
     /// Neither the list nor polkit allows it. These are the flaws of the list.
     #[error("it is not on the list of allowed units{}", in_brackets(.0))]
     NotListed(Vec<String>),
@@ -48,6 +51,7 @@ impl Unmanageable {
                 "a container has no units: remove `[group.proxy]`, and add a check".to_owned()
             }
             Self::Missing => format!("install {unit}, or correct its name in the file"),
+            Self::Masked => format!("run `systemctl unmask {unit}`"),
             Self::NotListed(_) => format!("as root, add the line `unit {unit}` to {OWN_FILE}"),
             Self::NoHelper(_) => format!(
                 "run `systemctl unmask {SOCKET_UNIT}; systemctl restart {SOCKET_UNIT}`, and see \
@@ -126,6 +130,22 @@ pub async fn may_manage(name: &str) -> Result<(), Unmanageable> {
             return result;
         }
     }
+}
+
+/// Why vipd could not start a unit, if that is certain. Unlike [`may_manage`], it sends no order if the
+/// `list` has the unit.
+pub async fn why_not_startable(name: &str, list: &List) -> Option<Unmanageable> {
+    let session = open(name).await.ok()?;
+    let load = session.read().await.ok()?.load;
+    if load.as_str() == "masked" {
+        return Some(Unmanageable::Masked);
+    }
+    if load != LoadState::NotFound && is_listed(list, &session, name) {
+        return None;
+    }
+
+    let why = test_access(name).await.err()?;
+    matches!(why, Unmanageable::Missing | Unmanageable::NotListed(_)).then_some(why)
 }
 
 /// The services that are part of a unit, if that is active without any process of its own. `None` if it

@@ -42,7 +42,7 @@ const END_STATUS_WAIT: Duration = Duration::from_secs(1);
 const NOTICE_RECHECK: Duration = Duration::from_secs(2);
 
 pub use bus::Bus;
-pub use control::{Unmanageable, may_manage, without_process};
+pub use control::{Unmanageable, may_manage, why_not_startable, without_process};
 pub(crate) use probe::UnitProbe;
 pub use probe::has_run_for;
 

@@ -418,3 +418,40 @@ fn an_address_that_is_lost_in_a_move_is_down_but_a_new_one_is_not() {
     story.begin(Happening::MoveTo(holder), S);
     assert!(story.expect(15 * S, ["DOWN"]).contains("does not have 192.0.2.10"));
 }
+
+#[test]
+fn the_loss_of_a_host_that_was_unhealthy_is_news() {
+    for mut story in started(&Shape::ALL) {
+        let backup = story.draw_backup();
+        story.begin(Happening::ProxyStopped(backup), 20 * MINUTE);
+        story.expect(12 * MINUTE, ["WARNING"]);
+
+        story.begin(Happening::PowerLoss(backup), 5 * MINUTE);
+        story.expect(MINUTE, ["WARNING"]);
+    }
+}
+
+#[test]
+fn a_switchover_of_the_database_sends_nothing_but_a_lost_primary_does() {
+    let check =
+        "[[check]]\nname = 'require'\npatroni = ['http://127.0.0.1:8008']\neffect = 'require'\n";
+    let mut story = Story::for_incidents(1, file::usual(Shape::Three) + check);
+    story.waived = &[Rule::Served, Rule::Patience, Rule::NoBetterHost];
+    let set_role = |story: &mut Story, node, is_primary| {
+        let broken = &mut story.world.machine(node).broken;
+        if is_primary { broken.remove("require") } else { broken.insert("require".to_owned()) }
+    };
+    (1..3).for_each(|replica| _ = set_role(&mut story, replica, false));
+    story.world.run(10 * S);
+    story.expect(MINUTE, NOTHING);
+
+    set_role(&mut story, 0, false);
+    story.run(2 * S).unwrap();
+    set_role(&mut story, 1, true);
+    story.expect(2 * MINUTE, NOTHING);
+    assert_eq!(story.used(), 1);
+
+    story.begin(Happening::PowerLoss(1), 5 * MINUTE);
+    set_role(&mut story, 2, true);
+    story.expect(20 * S, ["FAILOVER"]);
+}

@@ -19,6 +19,7 @@ mod planned;
 mod receiver;
 mod rules;
 mod scenes;
+mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -2,6 +2,7 @@
 
 use vipd_core::node::event::drain::DrainEvent;
 use vipd_core::node::event::{Event, ProbeEvent};
+use vipd_formats::wire::peer::fact::Fact;
 use vipd_formats::wire::peer::health::ProxyState;
 use vipd_formats::wire::peer::notice::NoticeEntry;
 use vipd_formats::wire::peer::pair::{PairContent, PairEntry};
@@ -136,6 +137,27 @@ fn notices_are_lost(_: &mut World, _: usize, event: &mut Event<'_>) {
     if let Event::Peer(_, message) = event {
         message.entries.retain(|entry| !matches!(entry.payload, Payload::Notice(_)));
     }
+}
+
+/// The receipt of any warning passes for that of a failing check.
+fn one_warning_stands_for_all(_: &mut World, _: usize, event: &mut Event<'_>) {
+    let receipt = |kind| Fact::Sent { hook: "receiver", group: "lb", kind }.id();
+    for payload in payloads(event) {
+        if let Payload::Notice(NoticeEntry::Fact { subject, .. }) = payload
+            && *subject == receipt("warning")
+        {
+            *subject = receipt("check-failing warn1");
+        }
+    }
+}
+
+#[test]
+fn the_rule_for_warnings_notices_its_mutant() {
+    assert_noticed(Rule::ToldOnce, |seed| {
+        let mut story = Story::of_warnings(3 * seed + 1);
+        story.world.mutant = Some(one_warning_stands_for_all);
+        story.warnings_overlap()
+    });
 }
 
 #[test]

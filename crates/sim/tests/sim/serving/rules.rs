@@ -49,6 +49,8 @@ pub(super) enum Rule {
     TrueAlarm,
     /// When everything has settled, the last message that has arrived is an all-clear.
     LastWord,
+    /// A warning that lasts, and a standby that is forgotten, are each told once, whatever else is open.
+    ToldOnce,
     /// While a status says that one more host may fail, clients are served after the loss of any.
     SafeIsTrue,
     /// With `graceful`, vipd ends no connection in a planned move that would have finished within the time.

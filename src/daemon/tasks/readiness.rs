@@ -1,0 +1,82 @@
+//! Repeats the tests of what only a takeover would start: hooks, and proxies that run on the holder alone.
+//! The results change the verdict, and never move an address.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use vipd_core::monitoring::message;
+use vipd_core::monitoring::status::Condition;
+use vipd_formats::config::{Config, ProxyKind, Run};
+use vipd_linux::lock;
+use vipd_linux::process::root::list::List;
+use vipd_linux::proxy::why_not_startable;
+use vipd_linux::system::clock;
+
+use crate::preflight::programs;
+
+use super::shared::Shared;
+
+const INTERVAL: Duration = Duration::from_secs(20);
+
+/// What is known about the proxies. The hooks keep their own results.
+#[derive(Default)]
+pub(crate) struct Readiness(Mutex<Vec<Condition>>);
+
+impl Readiness {
+    pub(crate) fn conditions(&self) -> Vec<Condition> {
+        lock(&self.0).clone()
+    }
+
+    /// Tests at once, after each reload, and regularly. It never ends.
+    pub(crate) async fn watch(&self, shared: &Shared) {
+        let mut in_force = shared.in_force.subscribe();
+        loop {
+            let config = Arc::new(in_force.borrow_and_update().config.on_host(&shared.node));
+            let repeat = async {
+                loop {
+                    self.test_proxies(&config).await;
+                    clock::next_period(INTERVAL).await;
+                    shared.events.hooks.check_scripts(&config).await;
+                }
+            };
+            tokio::select! {
+                () = repeat => {}
+                _ = in_force.changed() => {}
+            }
+        }
+    }
+
+    async fn test_proxies(&self, config: &Config) {
+        let mut found = Vec::new();
+        let proxies = config.groups.iter().flat_map(|group| &group.proxy);
+        for proxy in proxies.filter(|proxy| proxy.run == Run::Active) {
+            found.extend(obstacle(&proxy.what).await);
+        }
+
+        let mut known = lock(&self.0);
+        for new in &mut found {
+            new.since = known.iter().find(|old| old.text == new.text).unwrap_or(new).since;
+        }
+        *known = found;
+    }
+}
+
+/// Why a proxy could not be started. A test that cannot run has not failed.
+async fn obstacle(proxy: &ProxyKind) -> Option<Condition> {
+    let (what, why, step) = match proxy.clone() {
+        ProxyKind::Unit(unit) => {
+            let list = tokio::task::spawn_blocking(List::read).await.ok()?;
+            let why = why_not_startable(&unit, &list).await?;
+            let step = format!("To repair it, {}", why.remedy(&unit));
+            (unit, why.to_string(), step)
+        }
+        ProxyKind::Command { argv, .. } => {
+            let program = argv.first()?.clone();
+            let look = move || programs::why_not_executable(&program);
+            let why = tokio::task::spawn_blocking(look).await.ok()??;
+            ("the proxy".to_owned(), why, "Install it on this host".to_owned())
+        }
+    };
+    let fact = message::Host::CannotStart { what: &what, why: &why, step: &step };
+    Some(Condition::new(clock::now(), fact))
+}
