@@ -1,7 +1,6 @@
 //! "Safe", `vipctl wait` and the commands that must not reassure without reason.
 
 use netns_tests::Result;
-use netns_tests::nspawn::Host as Machine;
 
 use super::chats::NGINX;
 use super::site::{SECOND, Site, request};
@@ -86,15 +85,18 @@ fn a_backup_whose_service_could_not_be_started_is_not_safe() -> Result {
     site.machines[0].sh("vipctl move lb hap1");
     wait_until_safe(&site);
 
-    site.machines[1].sh("systemctl mask nginx");
+    let second = &site.machines[1];
+    second.sh("systemctl mask nginx");
     wait_until_unsafe(&site, "it is masked");
-    site.machines[1].sh("systemctl unmask nginx");
-    wait_until_safe(&site);
-    Ok(())
-}
 
-fn drop_old_key(machine: &Machine) {
-    machine.sh("cp /etc/vipd/secret both; sed -i '$d' /etc/vipd/secret");
+    // systemd tells nobody of the repair.
+    second.sh("systemctl restart vipd");
+    second.wait_until("vipctl status --all | grep -q proxy-unknown");
+    second.sh("systemctl unmask nginx");
+    wait_until_safe(&site);
+    second.sh("vipctl move lb hap2");
+    site.wait_for_connection()?;
+    Ok(())
 }
 
 #[test]
@@ -106,21 +108,24 @@ fn a_key_that_no_other_host_has_does_not_replace_the_old_one() -> Result {
     }
 
     let second = &site.machines[1];
-    drop_old_key(second);
+    for machine in &site.machines {
+        machine.sh("sed -i '$d' /etc/vipd/secret");
+    }
     assert!(second.sh("! vipctl reload 2>&1").contains("none of the keys of hap1 and hap3"));
     append(&site, "[http]\nport = 8113");
-    wait_until_unsafe(&site, "none of the keys");
+    second.wait_until("vipctl wait --timeout 1s 2>&1 | grep -q 'none of the keys'");
     site.machines[0].sh("vipctl config");
 
-    // This is how the manual does it.
-    let both = second.sh("cat both") + "\n";
-    for machine in [second, &site.machines[0], &site.machines[2]] {
-        machine.write("/etc/vipd/secret", both.as_bytes(), 0o600).expect("the keys");
+    // This is what the refusal advises.
+    let all: String =
+        site.machines.iter().map(|host| host.sh("cat /etc/vipd/secret") + "\n").collect();
+    for machine in &site.machines {
+        machine.write("/etc/vipd/secret", all.as_bytes(), 0o600).expect("the keys");
         machine.sh("vipctl reload");
     }
+    let newest = all.lines().find(|line| !line.starts_with('#')).expect("a key");
     for machine in &site.machines {
-        drop_old_key(machine);
-        machine.sh("vipctl reload");
+        machine.sh(&format!("echo {newest} >/etc/vipd/secret; vipctl reload"));
     }
     wait_until_safe(&site);
     request(&client, 5 * SECOND).expect("the same connection");

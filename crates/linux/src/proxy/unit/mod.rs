@@ -38,8 +38,8 @@ const SETUP: Duration = Duration::from_secs(5);
 /// How long to wait for systemd to report how the main process ended. Only systemd knows whether
 /// somebody has stopped the unit.
 const END_STATUS_WAIT: Duration = Duration::from_secs(1);
-/// How often a unit with a notice is read again. systemd sends no change of it when it is disabled.
-const NOTICE_RECHECK: Duration = Duration::from_secs(2);
+/// How often a unit is read again while its repair would be silent.
+const RECHECK: Duration = Duration::from_secs(2);
 
 pub use bus::Bus;
 pub use control::{Unmanageable, may_manage, why_not_startable, without_process};
@@ -132,6 +132,12 @@ impl Unit {
         self.pending.is_none() && (self.report.muted || self.retired)
     }
 
+    /// systemd sends no signal when a unit is disabled, unmasked or installed.
+    fn awaits_silent_repair(&self) -> bool {
+        let is_unknown = |last: &Snapshot| matches!(last.event(false), ProxyEvent::Unknown { .. });
+        !self.reported.is_empty() || self.last.as_ref().is_some_and(is_unknown)
+    }
+
     async fn apply(&mut self, request: Request) {
         self.settings = request.settings;
         self.retired |= request.retired;
@@ -221,7 +227,7 @@ impl Unit {
                     while session.changes.next().now_or_never().flatten().is_some() {}
                     self.refresh(session).await?;
                 }
-                () = tokio::time::sleep(NOTICE_RECHECK), if !self.reported.is_empty() => {
+                () = tokio::time::sleep(RECHECK), if self.awaits_silent_repair() => {
                     self.refresh(session).await?;
                 }
                 owner = session.owner.next() => {
