@@ -40,7 +40,7 @@ use clap::CommandFactory as _;
 use clap_complete::env::CompleteEnv;
 use vipd_formats::config::{self, Member};
 use vipd_linux::state::secret::SecretError;
-use vipd_linux::system::image;
+use vipd_linux::system::{autostart, image};
 
 use crate::api::client::ClientError;
 use crate::cli::{self, CONFIG_FILE, Command, Common, Shape, Vipctl, exit};
@@ -106,13 +106,15 @@ pub fn main() -> ExitCode {
 
 /// Whether only a witness runs here. It must not answer for a node whose vipd has ended.
 fn is_witness(common: &Common) -> bool {
-    let is_in_file = || {
-        let (config, _) = config::parse(&file(CONFIG_FILE.as_ref()).ok()?.1).ok()?;
-        Some(matches!(config.find(&cli::host_name().ok()?), Ok(Member::Witness(_))))
+    let is_by_file = || {
+        let Ok((_, text)) = file(CONFIG_FILE.as_ref()) else { return false };
+        let Ok((config, _)) = config::parse(&text) else {
+            // The witness runs on with its last good file, and its status names the mistake.
+            return !autostart::is_enabled("vipd.service");
+        };
+        cli::host_name().is_ok_and(|host| matches!(config.find(&host), Ok(Member::Witness(_))))
     };
-    Path::new(cli::WITNESS_RUNTIME_DIR).exists()
-        && !common.socket().exists()
-        && is_in_file() == Some(true)
+    Path::new(cli::WITNESS_RUNTIME_DIR).exists() && !common.socket().exists() && is_by_file()
 }
 
 fn run(args: &Vipctl) -> Result<u8, Failure> {

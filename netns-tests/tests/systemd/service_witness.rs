@@ -93,6 +93,9 @@ fn the_second_node_serves_with_the_vote_of_the_witness() -> Result {
 
     // The option is needed only if the usual file does not name this host as a witness.
     machine.sh("vipctl status --all --json | grep -q '\"settled\": *true' && vipctl reload");
+    machine.sh("echo oops >>/etc/vipd/vipd.toml");
+    wait_for(&machine, "vipctl wait --timeout 1s 2>&1 | grep -q mistakes");
+    machine.sh("sed -i /oops/d /etc/vipd/vipd.toml; vipctl reload");
 
     // `doctor` asks the running witness, and misses nothing that only a node needs. The files of the
     // nodes have another path of the key.

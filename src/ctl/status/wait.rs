@@ -136,8 +136,11 @@ fn missing_in_group(summary: &Summary, group: &Group) -> Option<String> {
         && unready.is_empty()
         && group.next.is_some()
         && !summary.problems.iter().any(|problem| is_flaw_of_backup(problem, group, summary));
-    if group.may_fail != Some(0) || is_whole_pair {
+    if is_whole_pair {
         return None;
+    }
+    if group.may_fail != Some(0) {
+        return group.changing.then(|| "the cluster is still changing".to_owned());
     }
     let text = format!("{} is not safe if another host fails", group.name);
     Some(if unready.is_empty() {
