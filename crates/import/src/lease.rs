@@ -8,6 +8,10 @@ use vipd_formats::config::{Check, Config, Effect, Group, Lease, Probe};
 use super::notes::{Notes, Place};
 use super::plan;
 
+/// The line above an imported group, until the migration is finished.
+pub const NO_LEASE_COMMENT: &str =
+    "# keepalived has no lease, so `safety` is \"vrrp\" until `vipctl migrate --finish`.\n";
+
 /// The lease for a file with plain VRRP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseAdvice {

@@ -21,7 +21,7 @@ use std::net::IpAddr;
 
 use vipd_core::commands::finding::{Finding, Step};
 
-pub use lease::LeaseAdvice;
+pub use lease::{LeaseAdvice, NO_LEASE_COMMENT};
 use notes::Notes;
 pub use notes::Report;
 pub use plan::{Content, HostFile, NewFile, Purpose};

@@ -275,7 +275,8 @@ fn a_migrated_pair_is_protected_by_a_witness() -> Result {
 
     scene.type_line(0, &format!("{ADD_WITNESS}; vipctl apply --yes new.toml"));
     scene.join_third_host()?;
-    scene.machines[0].sh("vipctl wait");
+    scene.machines[0]
+        .sh("vipctl wait | grep -q 'now safe'; ! grep -q 'has no lease' /etc/vipd/vipd.toml");
     scene.monitor.assert_undisturbed("the way to the lease", "hap2", from);
     scene.demand_one_holder_in_a_partition()
 }

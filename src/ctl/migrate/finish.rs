@@ -6,7 +6,7 @@ use std::time::Duration;
 use vipd_core::commands::rollout::report::FileState;
 use vipd_core::monitoring::status::Status;
 use vipd_formats::config::{self, Config, edit};
-use vipd_import::LeaseAdvice;
+use vipd_import::{LeaseAdvice, NO_LEASE_COMMENT};
 use vipd_linux::system::clock;
 
 use crate::api::client::Client;
@@ -76,6 +76,7 @@ async fn allow_lease(
     if changed == text {
         return Ok(exit::OK);
     }
+    let changed = changed.replace(NO_LEASE_COMMENT, "");
 
     // In a pair, the new file changes nothing yet, so there is nothing to confirm.
     let is_pair = config.voters().count() < 3;

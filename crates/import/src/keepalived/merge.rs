@@ -216,8 +216,7 @@ impl Group<'_> {
     pub(super) fn table(&self, hosts: &[Host], with_priorities: bool, plan: &mut Plan) -> Table {
         let common = &self.common;
         let mut table = Table::new(&common.at, &common.name);
-        table.comment =
-            "# keepalived has no lease, so `safety` is \"vrrp\" until `vipctl migrate --finish`.\n";
+        table.comment = crate::NO_LEASE_COMMENT;
         table.set("name", self.name.as_str());
         table.set("vrid", common.vrid);
         table.set("safety", "vrrp");

@@ -43,7 +43,7 @@ pub enum Flaw {
     /// It is a directory in which others work, such as a home, so it must keep its owner and its mode.
     #[error(
         "another user could replace files in this directory: copy the file to /usr/local/bin as \
-         root, and use that copy"
+         root, and use that copy on every host"
     )]
     DirectoryOfOthers,
     /// It is not a file.

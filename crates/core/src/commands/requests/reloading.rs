@@ -68,9 +68,9 @@ pub fn check_keys(status: &Status, new: &Config, keys: Option<&Keyring>) -> Resu
     let (path, lost) = (path.display(), lost.join(" and "));
     Err(format!(
         "{path} has none of the keys of {lost}, so this host would lose contact. It keeps its old \
-         keys\nPut the old key back as the last line, copy that file to every host, and reload each. \
-         Only then delete the old key. To lose contact on purpose, as with a stolen key, run `vipctl \
-         reload --yes`"
+         keys\nCollect the different keys of all hosts in one file, copy that to every host, and reload \
+         each. Only then delete all but its first key. To lose contact on purpose, as with a stolen key, \
+         run `vipctl reload --yes`"
     ))
 }
 

@@ -300,7 +300,7 @@ impl From<File<'_>> for Words {
                 Name::FileNotLoaded,
                 format!("{} has none of the keys of {}", path.display(), hosts.join(" and ")),
                 "The old keys are in force, but after a restart of vipd, this host would lose contact",
-                "Put the old key back, and follow \"Change the key\" in operations.md",
+                "Run `vipctl reload`, which refuses this file and says how to repair it",
             ),
             File::Unusable(why) => warn(
                 Name::CannotRestart,
