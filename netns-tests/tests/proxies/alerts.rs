@@ -107,20 +107,21 @@ fn a_closed_port_warns_on_a_backup_and_moves_the_address_from_the_holder() -> Re
     site.wait_for_connection()?;
     let (holder, changes) = (site.holder().expect("a holder"), site.changes());
 
-    site.nft(1 - holder, "delete element inet filter open { 443 }")?;
-    site.wait_for_status("TCP port 443 can be reached on")?;
+    site.nft(1 - holder, "delete element inet filter open { 80 }")?;
+    site.wait_for_status("TCP port 80 can be reached on")?;
     assert!(site.status(holder).contains("NOT SAFE"));
-    site.nft(1 - holder, "add element inet filter open { 443 }")?;
+    site.nft(1 - holder, "add element inet filter open { 80 }")?;
     site.wait_for_status("Safe if 1 more")?;
     assert_eq!(site.changes(), changes);
 
     // No socket of the holder sees all packets for good.
     site.machines[holder].wait_until("! grep -q ' 0003 ' /proc/net/packet");
 
-    site.nft(holder, "delete element inet filter open { 80 }")?;
-    site.wait_for_connection()?;
+    // `init` watches this port.
+    site.nft(holder, "delete element inet filter open { 443 }")?;
+    assert!(site.wait_for_posts("FAILOVER")?[0].contains("port 443"));
     assert_eq!(site.holder(), Some(1 - holder));
-    assert!(site.wait_for_posts("FAILOVER")?[0].contains("port 80"));
+    site.wait_for_connection()?;
     Ok(())
 }
 

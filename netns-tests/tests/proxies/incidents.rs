@@ -146,8 +146,9 @@ fn upkeep_shows_no_warning(count: usize) -> Result {
     }
     site.assert_silence(&chats)?;
 
+    // With the time that systemctl takes, each pause stays within the 2 s that are tolerated.
     for machine in site.machines.iter().cycle().take(20) {
-        machine.sh("systemctl kill -s STOP vipd; sleep 2; systemctl kill -s CONT vipd; sleep 2");
+        machine.sh("systemctl kill -s STOP vipd; sleep 1.8; systemctl kill -s CONT vipd; sleep 2");
     }
     site.assert_silence(&chats)?;
 

@@ -96,6 +96,13 @@ fn a_holder_survives_300_000_routes_that_keep_changing() -> Result {
     }
     assert!(vipd.process.is_running(), "{}", vipd.process.log());
 
+    // A slower machine needs so long for the routes that the kernel would kill a real-time thread.
+    let pid = vipd.process.pid().to_string();
+    let threads = host.run(&["ps", "-L", "-o", "comm=,cls=", "-p", &pid])?.stdout;
+    let threads = String::from_utf8_lossy(&threads);
+    let routing = threads.lines().find(|thread| thread.starts_with("vipd-routing"));
+    assert!(routing.is_some_and(|thread| thread.ends_with("TS")), "{threads}");
+
     host.ip("route del 172.16.0.0/16\n")?;
     let is_back = || Ok(!host.run(&["ip", "route", "show", "172.16.0.0/16"])?.stdout.is_empty());
     wait_until("the restored route", 60 * SECOND, is_back).map(drop)
