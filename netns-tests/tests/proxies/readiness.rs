@@ -109,7 +109,7 @@ fn a_key_that_no_other_host_has_does_not_replace_the_old_one() -> Result {
 
     let second = &site.machines[1];
     for machine in &site.machines {
-        machine.sh("sed -i '$d' /etc/vipd/secret");
+        machine.sh("sed -i '$d' /etc/vipd/secret; ! vipctl reload 2>&1");
     }
     assert!(second.sh("! vipctl reload 2>&1").contains("none of the keys of hap1 and hap3"));
     append(&site, "[http]\nport = 8113");
