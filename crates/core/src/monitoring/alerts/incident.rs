@@ -272,6 +272,9 @@ impl Incident {
         if self.cut_off != CutOffAlarm::None || !self.may_raise_outage(poll) {
             return None;
         }
+
+        // The others may be serving, so the end of this will not prove an outage.
+        self.start = Start::Over;
         self.cut_off = CutOffAlarm::HeldBack;
         self.raise(poll.now, since);
         Some((News::CutOff, since))
