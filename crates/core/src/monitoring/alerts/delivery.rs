@@ -230,7 +230,9 @@ impl Queue {
                 if alert.kind == Kind::Flapping {
                     self.unsent_summaries.push(alert.group.clone());
                 }
-                self.disproved.push(alert.group);
+                if !self.has_open_warning(hook, &alert.group) {
+                    self.disproved.push(alert.group);
+                }
                 self.failure = None;
             } else if !is_owed
                 && (alert.was_sent_by_peer(hook, status) || self.is_summarized(hook, &alert))
@@ -240,6 +242,13 @@ impl Queue {
                 self.waiting.push_back(alert);
             }
         }
+    }
+
+    /// Whether this host has lately delivered a warning, and no all-clear has followed.
+    fn has_open_warning(&self, hook: &str, group: &str) -> bool {
+        let has_warned =
+            self.receipts.contains_key(&receipt(hook, group, Kind::Warning).to_string());
+        has_warned && self.last_words.is_alarm(group)
     }
 
     /// Whether an alert is left to another host, which sends the summaries and then the all-clear.
