@@ -147,7 +147,7 @@ async fn an_unsafe_or_missing_agent_is_not_run() {
     assert!(failed(&run().await).contains("it can be changed by everybody"));
     mode(&path, 0o755);
     mode(&dir.0, 0o777);
-    assert!(failed(&run().await).contains("a directory above it can be changed by everybody"));
+    assert!(failed(&run().await).contains("a directory above it can be changed by another user"));
     mode(&dir.0, 0o755);
     assert_eq!(run().await, Outcome::Done);
     fs::remove_file(&path).unwrap();

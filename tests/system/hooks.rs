@@ -108,7 +108,7 @@ async fn a_script_that_others_may_change_is_refused() {
     assert!(refused().await.starts_with(&format!("refused: {}: everybody", path.display())));
     mode(&path, 0o755);
     mode(&dir.0, 0o777);
-    assert!(refused().await.contains("everybody may write to it (mode 0777)"));
+    assert!(refused().await.contains("another user could replace files in this directory"));
     mode(&dir.0, 0o755);
     // The script may belong to the user that runs it, but not to a third one.
     std::os::unix::fs::chown(&path, Some(1), None).unwrap();
