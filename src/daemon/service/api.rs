@@ -37,6 +37,9 @@ impl Service {
         status.conditions.extend(self.readiness.conditions());
         self.fencing.complete(&mut status);
         self.checks.complete(&mut status);
+
+        // An earlier reading could lack a route that all hosts have just got, and blame this one.
+        self.monitoring.check_default_routes(&self.shared.config());
         self.monitoring.complete(&mut status);
         Ok(status)
     }

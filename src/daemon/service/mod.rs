@@ -82,7 +82,6 @@ impl Service {
         // A host that is being stopped speaks only once more, when it knows whether it is the last.
         while !notify::is_stopping() {
             let config = self.shared.config();
-            self.monitoring.check_default_routes(&config);
             if let Ok(status) = self.status_for_verdict().await {
                 for note in self.monitoring.look(&config, &status, &events.hooks, inbox).await {
                     events.note(note);
