@@ -215,6 +215,12 @@ impl Debounce {
     /// Notes that a run begins. `asked`: the core has asked for one since the last began.
     pub fn begin(&mut self, asked: bool) {
         self.report_until_pass |= asked;
+
+        // The request for a new check's first run may arrive when that is over. Two failures in the
+        // same moment would move the address before the other hosts have got the new file.
+        if asked && self.verdict.is_none() {
+            self.contrary_runs = 0;
+        }
     }
 
     /// Notes the result of a run. Returns whether to report it to the core.
@@ -361,6 +367,23 @@ mod tests {
             check.begin(asked);
             assert_eq!(check.end(passed), reported, "{asked} {passed}");
         }
+    }
+
+    #[test]
+    fn a_request_hastens_no_first_verdict() {
+        let fails_after = |runs: &[(bool, bool)]| {
+            let mut check = Debounce::new(2, 2);
+            for (asked, passed) in runs {
+                check.begin(*asked);
+                check.end(*passed);
+            }
+            check.verdict() == Some(false)
+        };
+
+        assert!(!fails_after(&[(false, false), (true, false)]), "the first run, twice");
+        assert!(fails_after(&[(false, false), (true, false), (false, false)]));
+        assert!(fails_after(&[(true, false), (false, false)]), "the request came in time");
+        assert!(fails_after(&[(false, true), (false, false), (true, false)]), "it passed before");
     }
 
     #[test]
