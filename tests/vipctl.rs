@@ -61,6 +61,24 @@ async fn the_status_names_the_holder_and_its_exit_status_fits_a_monitoring_check
 }
 
 #[tokio::test]
+async fn apply_shows_the_warnings_about_a_file() {
+    let daemon = Daemon::start("apply-warns");
+    let file = daemon.dir.join("new.toml");
+    let apply = ["apply", file.to_str().unwrap(), "--dry-run"];
+    let good = include_str!("../conf/minimal.toml");
+
+    std::fs::write(&file, good).unwrap();
+    let (_, plan, err) = run(&daemon, &apply).await;
+    assert!(!err.contains("warning"), "{err}");
+
+    let hook = "[[hook]]\nrun = [\"/bin/true\"]\non = [\"backup\"]\n";
+    std::fs::write(&file, format!("{good}\n{hook}")).unwrap();
+    let (_, out, err) = run(&daemon, &apply).await;
+    assert!(err.contains("warning: `graceful` has no effect"), "{err}");
+    assert_eq!(out, plan, "programs read the standard output");
+}
+
+#[tokio::test]
 async fn json_output_can_be_limited_to_a_group_or_include_all_details() {
     let daemon = Daemon::start("json");
     let (_, out, _) = run(&daemon, &["status", "--json", "--all"]).await;

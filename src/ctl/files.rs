@@ -52,15 +52,18 @@ pub(super) async fn config(common: &Common, host: Option<&str>) -> Result<u8, Fa
 
 pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<u8, Failure> {
     let (name, text) = file(&args.file)?;
-    if let Err(mistakes) = config::parse(&text) {
-        return check::refuse(common, &mistakes, &name, &text);
-    }
+    let warnings = match config::parse(&text) {
+        Ok((_, warnings)) => warnings,
+        Err(mistakes) => return check::refuse(common, &mistakes, &name, &text),
+    };
+
+    // A closed stderr is no reason to stop here, or below.
+    let _ = write!(io::stderr(), "{}", config::render(&warnings, &name, &text, false));
 
     // This host's file may have been edited in place, and then is not stored anew.
     let is_own = args.file == Path::new(CONFIG_FILE);
     if is_own && !args.dry_run && config_file::hide_secrets(&args.file, &text).unwrap_or(false) {
         let note = "has a secret now, so only root and vipd may read it";
-        // A closed stderr is no reason to stop here.
         let _ = writeln!(io::stderr(), "note: {CONFIG_FILE} {note}");
     }
     apply_text(common, args, &text, None).await
