@@ -127,7 +127,8 @@ pub(super) async fn join(common: &Common, yes: bool) -> Result<u8, Failure> {
     if short(&here) != short(&token.name) {
         return Err(Failure::Other(format!(
             "the token is for {0}, but this host is called {here}. Run `hostnamectl hostname \
-             {0}`, or ask for a token for {here}",
+             {0}` here. Or rename {0} to {here} in the cluster's file, apply that, and ask for a new \
+             token",
             token.name
         )));
     }
