@@ -191,7 +191,11 @@ impl Story {
             });
         }
 
-        self.demand_pauses(&moves)?;
+        // Hosts forget their turns after two minutes, which restarts in place can outlast.
+        for round in moves.chunk_by(|earlier, later| later.since(*earlier) <= 120 * S) {
+            self.demand_pauses(round)?;
+        }
+
         let needs_words = overload.serves_some
             && !self.preempts()
             && self.proxy().run == Run::Always
