@@ -45,7 +45,7 @@ impl Installed {
     pub(crate) fn start(software: &Software, count: usize) -> Result<Self> {
         let installed = Self::prepare(software, count)?;
         for machine in &installed.machines {
-            machine.sh(&format!("systemctl start {}", installed.program));
+            machine.sh(&format!("systemctl enable --now {}", installed.program));
         }
         if let Software::Vipd { .. } = software {
             installed.machines[0].sh("vipctl wait; vipctl move lb hap1 || true");
