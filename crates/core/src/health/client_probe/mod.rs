@@ -265,6 +265,13 @@ impl ClientProbe {
                 self.receive_replies(host, now, &node.name, notice);
             }
         }
+
+        // The message may have named a holder. Two short gaps are no vacancy, even if a round falls into each.
+        for (id, probe) in &mut self.groups {
+            if probe.vacancy.has_begun() && !is_vacant(host, now, *id) {
+                probe.vacancy = Vacancy::default();
+            }
+        }
     }
 
     /// This host or its contact with another one has paused.
@@ -465,10 +472,8 @@ impl ClientProbe {
         // At first, no host knows a holder.
         let has_listened = now >= host.started() + reports::LIFETIME;
         for (id, probe) in &mut self.groups {
-            let is_vacant =
-                host.groups().get(id).is_some_and(|g| host.active_node(now, g).is_none());
             if has_listened
-                && is_vacant
+                && is_vacant(host, now, *id)
                 && let Some((address, index)) = layout::addresses(host, *id).next()
                 && let Some(network) = self.networks.get(&index)
                 && network.presence().is_connected
@@ -605,6 +610,11 @@ fn tell_voters(host: &Host, sighting: Sighting, out: &mut Vec<Action>) {
     let voters = VoterIx::all().take(host.config().voters().count());
     let others = voters.filter(|to| *to != host.me() && host.config().has_channel());
     out.extend(others.map(|to| send(to, ProbeReport::Sighting(sighting))));
+}
+
+/// Whether this host knows no holder of the group.
+fn is_vacant(host: &Host, now: Instant, id: GroupId) -> bool {
+    host.groups().get(&id).is_some_and(|group| host.active_node(now, group).is_none())
 }
 
 fn send(to: VoterIx, report: ProbeReport) -> Action {

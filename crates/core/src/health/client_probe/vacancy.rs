@@ -41,6 +41,10 @@ impl Vacancy {
         }
     }
 
+    pub(super) fn has_begun(self) -> bool {
+        self.has_begun
+    }
+
     pub(super) fn record_answer(&mut self) {
         self.unanswered = 0;
         self.was_answered = self.has_begun;
