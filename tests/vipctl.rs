@@ -76,6 +76,9 @@ async fn apply_shows_the_warnings_about_a_file() {
     let (_, out, err) = run(&daemon, &apply).await;
     assert!(err.contains("warning: `graceful` has no effect"), "{err}");
     assert_eq!(out, plan, "programs read the standard output");
+
+    let (_, _, err) = run(&daemon, &[&apply[..], &["--color", "always"]].concat()).await;
+    assert!(err.contains("\x1b["), "{err}");
 }
 
 #[tokio::test]

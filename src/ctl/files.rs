@@ -17,7 +17,7 @@ use crate::cli::{CONFIG_FILE, Common, exit};
 use super::decisions::operator;
 use super::failure::Failure;
 use super::removal::Removal;
-use super::terminal::{confirmed, json, json_line, print, print_text};
+use super::terminal::{confirmed, json, json_line, print, print_text, stderr_color};
 use super::{check, file};
 
 /// Shows which host has which file, or prints the file of one host.
@@ -58,7 +58,8 @@ pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<u8, Failu
     };
 
     // A closed stderr is no reason to stop here, or below.
-    let _ = write!(io::stderr(), "{}", config::render(&warnings, &name, &text, false));
+    let shown = config::render(&warnings, &name, &text, stderr_color(common.color));
+    let _ = write!(io::stderr(), "{shown}");
 
     // This host's file may have been edited in place, and then is not stored anew.
     let is_own = args.file == Path::new(CONFIG_FILE);

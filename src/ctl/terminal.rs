@@ -73,7 +73,7 @@ pub(super) fn print(text: &[u8]) -> Result<(), Failure> {
 }
 
 pub(super) fn print_error(common: &Common, text: &str) {
-    let color = wants_color(common.color, io::stderr().is_terminal());
+    let color = stderr_color(common.color);
     let (on, off) = if color { ("\x1b[1;31m", "\x1b[0m") } else { ("", "") };
     let text = fitted(&format!("{on}vipctl:{off} {}\n", text.trim_end()), io::stderr());
     // If stderr is closed, there is nowhere to report it.
@@ -82,6 +82,10 @@ pub(super) fn print_error(common: &Common, text: &str) {
 
 pub(super) fn stdout_color(when: When) -> bool {
     wants_color(when, io::stdout().is_terminal())
+}
+
+pub(super) fn stderr_color(when: When) -> bool {
+    wants_color(when, io::stderr().is_terminal())
 }
 
 fn wants_color(when: When, is_terminal: bool) -> bool {
