@@ -1,10 +1,15 @@
 //! What the package makes of units, ports and sockets that are not what they seem.
 
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
 use netns_tests::nspawn::Host as Machine;
 use netns_tests::three_nodes::VIP;
-use netns_tests::{Result, wait_until};
+use netns_tests::{Result, pause, wait_until};
 
 use super::site::{Site, TIMEOUT};
+
+const SECOND_VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 34, 86);
 
 /// Starts nginx with these `listen` values.
 fn nginx(addresses: &[&str]) -> String {
@@ -79,6 +84,54 @@ fn an_address_that_refuses_clients_is_not_ok() -> Result {
     let said = init_again(&site.machines[0], "");
     assert!(said.contains("It watches port 80."), "{said}");
     assert!(said.contains(&format!("clients cannot reach it at {VIP}")), "{said}");
+    Ok(())
+}
+
+/// A pair with a second address, whose nginx has this `listen` value.
+fn with_two_addresses(label: &str, listen: &str) -> Result<Site> {
+    let add_address = format!(r#"/^addresses/s|]|, "{SECOND_VIP}/24"]|"#);
+    let site = Site::with(label, 2, &nginx(&["80"]), &add_address)?;
+
+    for (host, machine) in site.hosts.iter().zip(&site.machines) {
+        host.sysctl("net/ipv4/ip_nonlocal_bind", "1")?;
+        machine.sh(&format!("systemctl stop vipd\n{}", nginx(&[listen])));
+    }
+    for command in ["systemctl start vipd", "vipctl wait"] {
+        for machine in &site.machines {
+            machine.sh(command);
+        }
+    }
+    Ok(site)
+}
+
+fn wait_for_probe(backup: &Machine) -> Result {
+    // In its first rounds, the probe takes a refusal for an answer.
+    pause(Duration::from_secs(3));
+    let is_answered = || printed(backup, "vipctl status --all").contains("ARP and TCP port 80");
+    wait_until("an answer to the client probe", TIMEOUT, || Ok(is_answered())).map(drop)
+}
+
+#[test]
+fn of_two_addresses_either_may_be_for_another_service() -> Result {
+    for address in [VIP, SECOND_VIP] {
+        let site = with_two_addresses("either", &format!("{address}:80"))?;
+        let backup = &site.machines[1 - site.holder().expect("a holder")];
+
+        wait_for_probe(backup)?;
+        backup.sh("vipctl wait");
+    }
+    Ok(())
+}
+
+#[test]
+fn of_two_addresses_the_first_moves_both_when_it_refuses_clients() -> Result {
+    let site = with_two_addresses("first", "80")?;
+    let holder = site.holder().expect("a holder");
+    wait_for_probe(&site.machines[1 - holder])?;
+
+    site.machines[holder].sh(&nginx(&[&format!("{SECOND_VIP}:80")]));
+    site.wait_for_connection()?;
+    assert_eq!(site.holder(), Some(1 - holder));
     Ok(())
 }
 

@@ -238,7 +238,8 @@ pub(crate) enum AddressChange {
 #[derive(Debug, Default)]
 pub(crate) struct Addresses {
     slots: Vec<Slot>,
-    configured: usize,
+    /// The slots of the configured addresses, in the order of the file.
+    configured: Vec<usize>,
     want: bool,
     /// They are only wanted for the connections of a drain, and are not announced.
     is_draining: bool,
@@ -280,6 +281,11 @@ impl Addresses {
 
     pub(crate) fn slots(&self) -> &[Slot] {
         &self.slots
+    }
+
+    /// The configured addresses in the order of the file, which the slots do not keep.
+    pub(crate) fn in_file_order(&self) -> impl Iterator<Item = &Slot> {
+        self.configured.iter().filter_map(|ix| self.slots.get(*ix))
     }
 
     pub(crate) fn wanted(&self) -> bool {
@@ -330,7 +336,7 @@ impl Addresses {
 
     /// Whether all configured addresses are on this host.
     pub(crate) fn all_present(&self) -> bool {
-        self.counts.have == self.configured
+        self.counts.have == self.configured.len()
     }
 
     /// Whether all addresses that can be added are on this host and no request is open.
@@ -362,7 +368,7 @@ impl Addresses {
         exists: impl Fn(&AddressSpec) -> bool,
     ) -> usize {
         let mut found = 0;
-        self.configured = wanted.len();
+        self.configured.clear();
         let specs: BTreeMap<IpAddr, &AddressSpec> =
             wanted.iter().map(|(spec, _)| (spec.ip, spec)).collect();
         let (mut kept, mut vacant) = (BTreeMap::new(), Vec::new());
@@ -383,12 +389,14 @@ impl Addresses {
                 let slot = &mut self.slots[*ix];
                 slot.advertise = advertise;
                 slot.spec.shares_subnet = spec.shares_subnet;
+                self.configured.push(*ix);
                 continue;
             }
             let mut new = Slot::new(spec, advertise);
             let here = exists(&new.spec);
             found += usize::from(here);
             new.set_have(here, &mut self.counts);
+            self.configured.push(vacant.last().copied().unwrap_or(self.slots.len()));
             match vacant.pop() {
                 Some(ix) => {
                     self.slots[ix].set_trouble(None, &mut self.counts);

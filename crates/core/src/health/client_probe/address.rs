@@ -134,6 +134,11 @@ impl WatchedAddress {
         self.asked.neighbour.is_answered() && self.asked.echo.is_late() && !self.any(Proven::ip)
     }
 
+    /// Whether a holder has ever accepted on the service's port of this address.
+    pub(super) fn has_accepted(&self) -> bool {
+        self.any(|proven| proven.accepted)
+    }
+
     fn any(&self, has: impl Fn(Proven) -> bool) -> bool {
         self.proven.values().copied().any(has)
     }
@@ -305,7 +310,7 @@ impl WatchedAddress {
             (Finding::Waiting, Reach::Nothing)
         } else if echo.is_answered() || is_refused {
             // A port that never was open to this host may well be open to the clients.
-            let is_expected = is_refused || self.any(|p| p.accepted);
+            let is_expected = is_refused || self.has_accepted();
             (if is_expected { silent(proven.accepted) } else { Finding::Answered }, Reach::Ip)
         } else {
             // So may an address on a host that answers no ping at all.

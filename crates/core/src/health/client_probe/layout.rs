@@ -21,15 +21,15 @@ const MAX_OWN: usize = 16;
 /// The presence of a node, and whether it is current.
 type Reported<'a> = (&'a str, Presence, bool);
 
-/// The addresses of a group that clients use, with their interfaces.
+/// The addresses of a group that clients use, with their interfaces, in the order of the file.
 pub(super) fn addresses(host: &Host, id: GroupId) -> impl Iterator<Item = (IpAddr, IfIndex)> {
     let group = host.groups().get(&id);
     let is_derived = move |ip: IpAddr| {
         let mut all = group.into_iter().flat_map(|group| &group.config.addresses);
         is_link_local(ip) && all.any(|address| address.ip == ip && address.derived)
     };
-    let slots = group.into_iter().flat_map(|group| group.addresses.slots());
-    let used = slots.filter(move |slot| !slot.retired && !is_derived(slot.spec.ip));
+    let slots = group.into_iter().flat_map(|group| group.addresses.in_file_order());
+    let used = slots.filter(move |slot| !is_derived(slot.spec.ip));
     used.map(|slot| (slot.spec.ip, slot.spec.index))
 }
 

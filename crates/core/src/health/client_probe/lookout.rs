@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use vipd_formats::types::{IfIndex, Instant};
+use vipd_formats::types::{Family, IfIndex, Instant};
 use vipd_formats::wire::client_probe::Answer;
 use vipd_formats::wire::peer::client_probe::{Finding, Reach, Sighting};
 
@@ -27,8 +27,8 @@ pub(super) struct Lookout {
     holder: Option<u64>,
     /// The first address of the group.
     first: Option<IpAddr>,
-    /// The first one of the other family.
-    first_of_other_family: Option<IpAddr>,
+    /// The address of the service in each family.
+    of_service: [Option<IpAddr>; 2],
     /// Whether those two must accept on the service's port. Further ones may have other services.
     must_accept: bool,
     addresses: BTreeMap<IpAddr, WatchedAddress>,
@@ -50,7 +50,7 @@ impl Lookout {
             ports: Ports::new(port),
             holder: None,
             first: None,
-            first_of_other_family: None,
+            of_service: [None; 2],
             must_accept: false,
             addresses: BTreeMap::new(),
             sample: Vec::new(),
@@ -117,7 +117,15 @@ impl Lookout {
     }
 
     fn must_accept(&self, ip: IpAddr) -> bool {
-        self.must_accept && [self.first, self.first_of_other_family].contains(&Some(ip))
+        self.must_accept && self.of_service.contains(&Some(ip))
+    }
+
+    /// The first address of this family on which the service's port has ever accepted, or else the first.
+    fn service_address(&self, all: &[(IpAddr, IfIndex)], family: Family) -> Option<IpAddr> {
+        let mut candidates = all.iter().map(|(ip, _)| *ip).filter(|ip| Family::of(*ip) == family);
+        let has_accepted =
+            |ip: &IpAddr| self.addresses.get(ip).is_some_and(WatchedAddress::has_accepted);
+        candidates.clone().find(has_accepted).or_else(|| candidates.next())
     }
 
     /// Takes who holds the group. Returns whether that has changed.
@@ -136,9 +144,7 @@ impl Lookout {
     /// does not answer this host or another one (`suspects`) is added until it does.
     pub(super) fn choose(&mut self, all: &[(IpAddr, IfIndex)], size: usize, suspects: &[IpAddr]) {
         self.first = all.first().map(|(ip, _)| *ip);
-        let is_other =
-            |ip: &IpAddr| self.first.is_some_and(|first| first.is_ipv4() != ip.is_ipv4());
-        self.first_of_other_family = all.iter().map(|(ip, _)| *ip).find(is_other);
+        self.of_service = [Family::V4, Family::V6].map(|family| self.service_address(all, family));
 
         let silent = self.sighting.filter(|(seen, _)| seen.finding.is_silent());
         let is_open = |ip: &IpAddr| self.addresses.get(ip).is_some_and(WatchedAddress::is_open);
