@@ -124,15 +124,23 @@ fn of_two_addresses_either_may_be_for_another_service() -> Result {
 }
 
 #[test]
-fn of_two_addresses_the_first_moves_both_when_it_refuses_clients() -> Result {
+fn of_two_addresses_one_that_refuses_clients_warns_and_only_both_move() -> Result {
     let site = with_two_addresses("first", "80")?;
-    let holder = site.holder().expect("a holder");
-    wait_for_probe(&site.machines[1 - holder])?;
-
-    site.machines[holder].sh(&nginx(&[&format!("{SECOND_VIP}:80")]));
+    let (changes, holder) = (site.changes(), site.holder().expect("a holder"));
+    let (holder, backup) = (&site.machines[holder], &site.machines[1 - holder]);
+    // The client is the third machine, without which the backup would judge nothing.
     site.wait_for_connection()?;
-    assert_eq!(site.holder(), Some(1 - holder));
-    Ok(())
+    wait_for_probe(backup)?;
+
+    // The backup might refuse them, too, and a move would cut the clients of the second address.
+    holder.sh(&nginx(&[&format!("{SECOND_VIP}:80")]));
+    wait_for_status(backup, "or is still open on another address")?;
+    pause(Duration::from_secs(8));
+    assert_eq!(site.changes(), changes);
+
+    let own = holder.sh("hostname -I | cut -d' ' -f1");
+    holder.sh(&nginx(&[&format!("{own}:80")]));
+    site.wait_for_connection().map(drop)
 }
 
 #[test]

@@ -50,6 +50,8 @@ struct Questions {
     accepted: u8,
     /// How many questions have followed an answer at once, to get that proof soon.
     hurried: u8,
+    /// Its last answer has accepted the connection.
+    is_accepted: bool,
     /// It refuses, although the holder says that it listens there.
     is_refused: bool,
     rounds: u32,
@@ -132,6 +134,16 @@ impl WatchedAddress {
     /// Whether the holder answers ARP or neighbour discovery, and no holder has ever answered more.
     pub(super) fn lacks_ip(&self) -> bool {
         self.asked.neighbour.is_answered() && self.asked.echo.is_late() && !self.any(Proven::ip)
+    }
+
+    /// Whether the last answer on the service's port has accepted the connection.
+    pub(super) fn accepts(&self) -> bool {
+        self.asked.is_accepted
+    }
+
+    /// Whether it has refused one that it must accept.
+    pub(super) fn refuses(&self) -> bool {
+        self.asked.is_refused
     }
 
     /// Whether a holder has ever accepted on the service's port of this address.
@@ -264,6 +276,7 @@ impl WatchedAddress {
                 proven.accepted |= is_accepted && in_a_row >= PROOF;
                 asked.accepted = if is_accepted && !proven.accepted { in_a_row } else { 0 };
 
+                asked.is_accepted = is_accepted;
                 asked.is_refused = is_service && !is_accepted && target.must_accept;
                 let is_news = !asked.is_refused && asked.tcp.answer();
 

@@ -128,6 +128,12 @@ impl Lookout {
         candidates.clone().find(has_accepted).or_else(|| candidates.next())
     }
 
+    /// Whether the holder accepts on an address of this family in the sample.
+    fn accepts_on(&self, family: Family) -> bool {
+        let asked = self.sample.iter().filter(|(ip, _)| Family::of(*ip) == family);
+        asked.filter_map(|(ip, _)| self.addresses.get(ip)).any(WatchedAddress::accepts)
+    }
+
     /// Takes who holds the group. Returns whether that has changed.
     pub(super) fn set_holder(&mut self, holder: Option<u64>) -> bool {
         let is_new = std::mem::replace(&mut self.holder, holder) != holder;
@@ -202,7 +208,12 @@ impl Lookout {
             if address.lacks_ip() && (address.is_in_doubt() || network.answers_ping(target)) {
                 network.ping_holder(now, target, out);
             }
-            let (finding, reach) = address.judge(target, network);
+            let (mut finding, reach) = address.judge(target, network);
+
+            // The next holder might refuse as well, and a move would cut the clients of the other address.
+            if finding == Finding::Lost && address.refuses() && self.accepts_on(Family::of(ip)) {
+                finding = Finding::NeverAnswered;
+            }
             if finding > worst.0 || (finding == worst.0 && reach < worst.1) {
                 worst = (finding, reach, if finding.is_silent() { ip } else { first });
             }

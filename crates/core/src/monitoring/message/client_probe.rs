@@ -162,8 +162,7 @@ fn unanswered(
             warn(name, what, "Another backup gets answers, so nothing moves", step)
         }
         Outcome::Open => {
-            let doubt =
-                doubt(worst.finding, holder).map(|why| format!(", but nothing moves: {why}"));
+            let doubt = doubt(worst, holder).map(|why| format!(", but nothing moves: {why}"));
             warn(
                 name,
                 what,
@@ -183,8 +182,11 @@ fn mac_advice(virtual_mac: bool) -> &'static str {
 }
 
 /// Why a backup cannot judge although an answer is missing.
-fn doubt(finding: Finding, holder: &str) -> Option<String> {
-    match finding {
+fn doubt(seen: Sighting, holder: &str) -> Option<String> {
+    match seen.finding {
+        Finding::NeverAnswered if seen.reach == Reach::Ip => Some(format!(
+            "that port has never answered on {holder}, or is still open on another address"
+        )),
         Finding::NeverAnswered => Some(format!("{holder} has never answered that")),
         Finding::Alone => Some("no third machine answers on that network".to_owned()),
         Finding::CannotAsk
@@ -243,7 +245,7 @@ pub(crate) fn sighting(seen: Sighting, holder: &str, port: Option<u16>) -> Strin
              answered"
         ),
         (Finding::NeverAnswered | Finding::Alone | Finding::Lost, _) => {
-            let doubt = doubt(finding, holder).map(|why| format!(". Cannot judge: {why}"));
+            let doubt = doubt(seen, holder).map(|why| format!(". Cannot judge: {why}"));
             format!("{address}: {}{}", missing(address, reach, port), doubt.unwrap_or_default())
         }
     }

@@ -53,7 +53,8 @@ pub enum Finding {
     Waiting,
     /// It answers.
     Answered,
-    /// It does not answer, but this holder has never answered that question.
+    /// It does not answer, but this holder has never answered that question. Or it refuses, but the
+    /// holder accepts on another address.
     NeverAnswered,
     /// It does not answer, but the backup reaches no third machine on that network either.
     Alone,
