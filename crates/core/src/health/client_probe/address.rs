@@ -50,10 +50,7 @@ struct Questions {
     accepted: u8,
     /// How many questions have followed an answer at once, to get that proof soon.
     hurried: u8,
-    /// Its last answer has accepted the connection.
-    is_accepted: bool,
-    /// It refuses, although the holder says that it listens there.
-    is_refused: bool,
+    service: ServiceAnswer,
     rounds: u32,
     /// How often further ports were tried.
     turn: usize,
@@ -68,6 +65,18 @@ struct Questions {
     arp: Option<Unanswered>,
     /// ARP or neighbour discovery was answered after ping and TCP had fallen silent.
     is_neighbour_last: bool,
+}
+
+/// The last answer by TCP.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum ServiceAnswer {
+    /// The service's port has accepted.
+    Accepted,
+    /// It has refused, although the holder says that it listens there.
+    Refused,
+    /// There was none, or it says nothing about the service.
+    #[default]
+    Other,
 }
 
 impl Questions {
@@ -138,12 +147,12 @@ impl WatchedAddress {
 
     /// Whether the last answer on the service's port has accepted the connection.
     pub(super) fn accepts(&self) -> bool {
-        self.asked.is_accepted
+        self.asked.service == ServiceAnswer::Accepted
     }
 
     /// Whether it has refused one that it must accept.
     pub(super) fn refuses(&self) -> bool {
-        self.asked.is_refused
+        self.asked.service == ServiceAnswer::Refused
     }
 
     /// Whether a holder has ever accepted on the service's port of this address.
@@ -276,9 +285,14 @@ impl WatchedAddress {
                 proven.accepted |= is_accepted && in_a_row >= PROOF;
                 asked.accepted = if is_accepted && !proven.accepted { in_a_row } else { 0 };
 
-                asked.is_accepted = is_accepted;
-                asked.is_refused = is_service && !is_accepted && target.must_accept;
-                let is_news = !asked.is_refused && asked.tcp.answer();
+                asked.service = if is_accepted {
+                    ServiceAnswer::Accepted
+                } else if is_service && target.must_accept {
+                    ServiceAnswer::Refused
+                } else {
+                    ServiceAnswer::Other
+                };
+                let is_news = asked.service != ServiceAnswer::Refused && asked.tcp.answer();
 
                 let needs_more_proof = asked.accepted > 0 && asked.hurried < PROOF;
                 if needs_more_proof && let Some(mac) = asked.mac {
@@ -302,7 +316,7 @@ impl WatchedAddress {
     }
 
     fn finding(&self, target: Target<'_>, network: &Network) -> (Finding, Reach) {
-        let Questions { neighbour, echo, tcp, witnessed, is_refused, .. } = self.asked;
+        let Questions { neighbour, echo, tcp, witnessed, .. } = self.asked;
         let proven = self.proven.get(&target.holder).copied().unwrap_or_default();
         let silent = |has_answered: bool| match has_answered {
             true if witnessed.is_lost() => Finding::Lost,
@@ -321,9 +335,9 @@ impl WatchedAddress {
             (Finding::Answered, Reach::Port)
         } else if !tcp.is_lost() || !(echo.is_answered() || echo.is_lost()) {
             (Finding::Waiting, Reach::Nothing)
-        } else if echo.is_answered() || is_refused {
+        } else if echo.is_answered() || self.refuses() {
             // A port that never was open to this host may well be open to the clients.
-            let is_expected = is_refused || self.has_accepted();
+            let is_expected = self.refuses() || self.has_accepted();
             (if is_expected { silent(proven.accepted) } else { Finding::Answered }, Reach::Ip)
         } else {
             // So may an address on a host that answers no ping at all.
