@@ -14,7 +14,7 @@ SCENES=(cluster:: drain::automatic:: lease::storm::a_holder lease::storm::an_unr
 # If no test of the package vipd is built, cargo gives the macros other settings, and builds the core
 # again. So the smallest one goes with the simulator and the model.
 SAME_BUILD=(--test alloc)
-RELEASES=(8abf4a6 c0ab011 33145fb d4c73ce a3777a1)
+RELEASES=(8abf4a6 c0ab011 33145fb d4c73ce a3777a1 a75443f)
 
 # Always the whole workspace: a single package has other features, and would be built again.
 cargo_test() {

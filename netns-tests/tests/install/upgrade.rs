@@ -299,6 +299,11 @@ fn three_hosts_go_from_a3777a1_to_this_build_and_back_with_a_patient_lease() -> 
 }
 
 #[test]
+fn three_hosts_go_from_a75443f_to_this_build_and_back_with_a_patient_lease() -> Result {
+    upgrade_and_roll_back(&Release::earlier("a75443f", "0.6.0"), PATIENT_LEASE)
+}
+
+#[test]
 fn restarts_get_their_long_term_only_while_no_host_runs_8abf4a6() -> Result {
     let (earlier, lab) = (Release::earlier("8abf4a6", "0.1.0"), Lab::new("restart-term")?);
     let (current, short) = (Release::current(&lab), Duration::from_millis(600));
