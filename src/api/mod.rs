@@ -209,5 +209,12 @@ pub(crate) fn condition(
 ) -> vipd_core::monitoring::status::Condition {
     let (text, since) = (format!("text of {name} {about}"), Instant::BOOT);
     let about = (!about.is_empty()).then(|| about.to_owned());
-    vipd_core::monitoring::status::Condition { name: name.into(), severity, text, since, about }
+    vipd_core::monitoring::status::Condition {
+        name: name.into(),
+        severity,
+        text,
+        since,
+        about,
+        subject: None,
+    }
 }

@@ -253,6 +253,7 @@ pub(crate) fn status() -> Status {
             text: "hap2 was never heard".into(),
             since: now,
             about: None,
+            subject: None,
         }],
         ..Status::default()
     }

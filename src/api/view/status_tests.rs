@@ -127,6 +127,7 @@ fn many_problems_fit_into_eighty_columns() {
         text: "haproxy.service failed 4 times in 1m; this node yields".into(),
         since: at(20),
         about: None,
+        subject: None,
     });
     let mut s = node(vec![g]);
     s.peers.clear();
@@ -139,6 +140,7 @@ fn many_problems_fit_into_eighty_columns() {
                 .into(),
         since: at(90_000),
         about: None,
+        subject: None,
     });
     s.dropped.push(("unknown-vrid".into(), 7));
     assert_eq!(

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hyper::{Method, StatusCode};
 use serde::Deserialize;
-use vipd_core::monitoring::status::NodeCheck;
+use vipd_core::health::progress::{Clues, Sign};
 use vipd_formats::config::{self, TlsClient};
 use vipd_formats::types::Instant;
 
@@ -16,6 +16,7 @@ use crate::client::http::{Url, ask};
 use crate::net::sockdiag::proxy::listeners;
 use crate::system::clock;
 
+use super::postgresql::without_role;
 use super::{Kind, Limit, ProbeError, ProbeResult, TlsFiles, http};
 
 /// How long a Patroni that answers again may need to find that it is still the leader.
@@ -32,6 +33,8 @@ pub(super) struct Member {
     history: History,
     /// Where the server listened when the check began to pass.
     server_ports: Option<Vec<u16>>,
+    /// Whether the last probe has found those ports closed.
+    refuses_clients: bool,
 }
 
 /// What earlier probes have found.
@@ -63,12 +66,20 @@ impl Member {
     pub(super) fn new(what: &config::Http) -> Self {
         let url = Url::of(what.urls.first().map_or("", String::as_str));
         let (settings, history) = (what.tls.clone(), History::default());
-        Self { url, settings, tls: TlsFiles::IDLE, history, server_ports: None }
+        Self {
+            url,
+            settings,
+            tls: TlsFiles::IDLE,
+            history,
+            server_ports: None,
+            refuses_clients: false,
+        }
     }
 }
 
 impl Kind for Member {
     async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
+        self.refuses_clients = false;
         let url = self.url.as_ref().map_err(|why| ProbeError::Unknown(why.clone()))?;
         let tls = if url.is_secure() {
             Some(self.tls.read(self.settings.clone(), limit).await?)
@@ -88,12 +99,8 @@ impl Kind for Member {
         let (status, body) = answer.map_err(|why| {
             self.history.silent_at = Some(clock::now());
             let why = if why.contains(who) { why } else { format!("{who}: {why}") };
-            let is_down = self.server_ports.as_deref().is_some_and(are_closed);
-            ProbeError::Unknown(if is_down {
-                format!("{}: {why}", NodeCheck::REFUSAL)
-            } else {
-                why
-            })
+            self.refuses_clients = self.server_ports.as_deref().is_some_and(are_closed);
+            without_role(why, self.refuses_clients)
         })?;
 
         let wanted = url.path().split('?').next().and_then(|path| path.rsplit('/').next());
@@ -102,6 +109,10 @@ impl Kind for Member {
             self.server_ports = server_ports(url.uri().port_u16());
         }
         result
+    }
+
+    fn clues(&self) -> Clues {
+        Clues { sign: self.refuses_clients.then_some(Sign::DatabaseRefuses), ..Clues::default() }
     }
 }
 

@@ -4,8 +4,11 @@
 use std::io;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tokio_postgres::config::SslMode;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
+use vipd_core::health::progress::{Clues, Sign};
 use vipd_core::monitoring::status::NodeCheck;
 use vipd_formats::config::{Postgresql, ServerRole, TlsClient, Trust};
 use vipd_formats::wire::postgresql::{Message, Refusal, TERMINATE, message, startup};
@@ -22,8 +25,6 @@ use super::{BlockingTask, Kind, Limit, ProbeError, ProbeResult, TlsFiles, tcp};
 const MAX_ANSWER: usize = 64 << 10;
 /// The initial buffer, enough for a login without a password.
 const FIRST_SIZE: usize = 1 << 10;
-/// The error code of a server that starts, recovers or shuts down.
-const CANNOT_CONNECT_NOW: &str = "(57P03)";
 const LATE: &str = "it accepted the connection and does not answer";
 
 pub(super) struct Server {
@@ -35,12 +36,17 @@ pub(super) struct Server {
     needs_tls: bool,
     /// Whether a probe that does not learn the role has no result.
     needs_answer: bool,
+    /// Whether the last probe has found that the server takes no client at all. One that is only slow or
+    /// full, or that rejects this login, may well serve its clients.
+    refuses_clients: bool,
 }
 
 /// Why a server did not report its role.
 enum NoRole {
     /// It may accept the login with TLS if this one had none, or the reverse.
     Refused(String),
+    /// It starts, recovers or shuts down.
+    Closed(String),
     Failed(String),
 }
 
@@ -50,8 +56,12 @@ impl From<tokio_postgres::Error> for NoRole {
             code: answer.code().code().to_owned(),
             text: answer.message().to_owned(),
         });
+        let is_closed = error.code() == Some(&SqlState::CANNOT_CONNECT_NOW);
+
         let why = Failed::from(error).why;
-        if refusal.is_some_and(|r| r.may_depend_on_tls()) {
+        if is_closed {
+            Self::Closed(why)
+        } else if refusal.is_some_and(|r| r.may_depend_on_tls()) {
             Self::Refused(why)
         } else {
             Self::Failed(why)
@@ -67,6 +77,7 @@ impl Server {
             tls: TlsFiles::IDLE,
             needs_tls: false,
             needs_answer: false,
+            refuses_clients: false,
         }
     }
 
@@ -93,15 +104,20 @@ impl Server {
         settings: Option<TlsClient>,
         limit: &mut Limit,
     ) -> Result<Option<Box<dyn Stream>>, ProbeError> {
-        let address = self.what.address;
         let Some(settings) = settings else {
-            return Ok(Some(Box::new(tcp::connect(address, limit).await?)));
+            return Ok(Some(Box::new(self.dial(limit).await?)));
         };
         let client = self.tls.read(settings, limit).await?;
-        let stream = tcp::connect(address, limit).await?;
+        let stream = self.dial(limit).await?;
         let stream = limit.run(Box::pin(client.begin_postgresql(stream)), LATE).await.flatten();
         let stream = stream.map_err(|why| self.failed(&why))?;
         Ok(stream.map(|stream| Box::new(stream) as Box<dyn Stream>))
+    }
+
+    async fn dial(&mut self, limit: &mut Limit) -> Result<TcpStream, ProbeError> {
+        let stream = tcp::connect(self.what.address, limit).await;
+        self.refuses_clients = stream.as_ref().is_err_and(|failure| failure.is_refused);
+        Ok(stream?)
     }
 
     fn failed(&self, why: &str) -> ProbeError {
@@ -143,6 +159,10 @@ impl Server {
                     return Ok(role);
                 }
                 Err(NoRole::Refused(why)) => refusal = why,
+                Err(NoRole::Closed(why)) => {
+                    self.refuses_clients = true;
+                    return Err(self.failed(&why));
+                }
                 Err(NoRole::Failed(why)) => return Err(self.failed(&why)),
             }
         }
@@ -152,20 +172,31 @@ impl Server {
 
 impl Kind for Server {
     async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
+        self.refuses_clients = false;
         let Some(wanted) = self.what.role else { return self.start_up(limit).await };
         let role = match self.role(limit).await {
-            Err(ProbeError::Failed(why)) if self.needs_answer => Err(without_role(why)),
+            Err(ProbeError::Failed(why)) if self.needs_answer => {
+                Err(without_role(why, self.refuses_clients))
+            }
             other => other,
         }?;
         let found = format!("{} is a {}", self.what.address, role.name());
         if role == wanted { Ok(found) } else { Err(ProbeError::Failed(found)) }
     }
+
+    fn clues(&self) -> Clues {
+        let sign = (self.needs_answer && self.refuses_clients).then_some(Sign::DatabaseRefuses);
+        Clues { sign, ..Clues::default() }
+    }
 }
 
-/// A server that is only slow or full, or that rejects this login, may well serve its clients.
-fn without_role(why: String) -> ProbeError {
-    let is_refusal = why.ends_with(": refused") || why.ends_with(CANNOT_CONNECT_NOW);
-    ProbeError::Unknown(if is_refusal { format!("{}: {why}", NodeCheck::REFUSAL) } else { why })
+/// The result of a check that has not learned the role of its database.
+pub(super) fn without_role(why: String, refuses_clients: bool) -> ProbeError {
+    ProbeError::Unknown(if refuses_clients {
+        format!("{}: {why}", NodeCheck::REFUSAL)
+    } else {
+        why
+    })
 }
 
 async fn ask_role(

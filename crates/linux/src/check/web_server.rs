@@ -21,7 +21,7 @@ pub(super) struct WebServer {
 impl Kind for WebServer {
     async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
         let server = self.address;
-        let stream = tcp::connect(server, limit).await;
+        let stream = tcp::connect(server, limit).await.map_err(|failure| failure.why);
         self.is_unanswered = limit.over.is_elapsed();
 
         let mut stream = stream?;

@@ -6,7 +6,8 @@ use vipd_formats::wire::peer::name_hash;
 use vipd_formats::wire::peer::notice::Reply;
 
 use crate::health::fitness::Hold;
-use crate::monitoring::message::{self, Name, Outcome, Probe};
+use crate::monitoring::message::row::About;
+use crate::monitoring::message::{self, Outcome, Probe};
 use crate::monitoring::status::{
     CandidateStatus, Condition, Evidence, GroupStatus, ProbeStatus, Standing,
 };
@@ -53,9 +54,7 @@ impl ClientProbe {
             .collect();
 
         // An overload explains the silence better than a firewall does.
-        let is_overload = |condition: &Condition| {
-            matches!(condition.name, Name::MovesPaused | Name::ProxyFull | Name::ClientsWaiting)
-        };
+        let is_overload = |condition: &Condition| condition.name.meaning().about == About::Load;
         if status.conditions.iter().any(is_overload) {
             return;
         }

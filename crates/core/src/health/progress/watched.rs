@@ -30,6 +30,8 @@ pub enum Sign {
     ServerUp,
     /// All that it checks are down, and it has others.
     OnlyUnchecked,
+    /// The database whose role the check asks for refuses clients.
+    DatabaseRefuses,
 }
 
 impl Sign {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::monitoring::message::row::Alert;
 use crate::monitoring::status::{DecisionStatus, Name};
 use crate::monitoring::verdict::{self, Host, HostState, Level, Problem};
 use crate::node::event::decisions::Topic;
@@ -78,12 +79,10 @@ pub(super) fn of_lost_host(name: &str) -> [String; 2] {
 /// The subject of a minor warning or a decision. It names no host, because a check or a hook that fails
 /// on several usually has one cause.
 pub(super) fn subject_of(problem: &Problem) -> String {
-    let name = Name::from(problem.name.as_str());
-    if !matches!(name, Name::CheckFailing | Name::CheckUnknown | Name::HookFailed) {
-        return problem.name.clone();
+    match &problem.subject {
+        Some(subject) => format!("{} {subject}", problem.name),
+        None => problem.name.clone(),
     }
-    // These texts begin with "check NAME" or "hook NAME".
-    format!("{name} {}", problem.text.split(' ').nth(1).unwrap_or_default())
 }
 
 fn of_host(poll: &Poll<'_>, host: &Host) -> Vec<Concern> {
@@ -116,50 +115,43 @@ fn of_host(poll: &Poll<'_>, host: &Host) -> Vec<Concern> {
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "most warnings are minor")]
 fn of_problem(poll: &Poll<'_>, problem: &Problem) -> Option<Concern> {
     let host = poll.host_of(problem).to_owned();
     let is_about_holder = poll.group.holder.as_ref() == Some(&host);
     // Of two nodes, each needs the other one's vote or its device.
     let is_needed_off = is_about_holder || poll.summary.hosts.len() == 2;
 
-    let urgency = match Name::from(problem.name.as_str()) {
-        // These end by themselves, or with the trouble of another group.
-        Name::FailedOften | Name::RenewalsLost | Name::KeptTogether => return None,
-        Name::PeerUnfit => {
+    let urgency = match Name::from(problem.name.as_str()).meaning().alert {
+        Alert::Never => return None,
+        Alert::SoonForHost => {
             return Some(Concern { subject: host.clone(), host, urgency: Urgency::Failover });
         }
-        Name::AddressUnanswered if poll.may_be_pause() => return None,
-        Name::AddressUnanswered if !poll.group.unanswered.is_empty() => Urgency::Clients,
-        Name::PortClosed | Name::NoDefaultRoute if is_about_holder => Urgency::Clients,
-        Name::ProxyFull
-        | Name::ClientsWaiting
-        | Name::MovesPaused
-        | Name::PortGone
-        | Name::BackendDown => Urgency::Clients,
-        Name::PortClosed | Name::NoDefaultRoute | Name::DiskFailing | Name::WouldNotServe => {
-            Urgency::Failover
+        Alert::NowIfUnanswered if poll.may_be_pause() => return None,
+        Alert::NowIfUnanswered if !poll.group.unanswered.is_empty() => Urgency::Clients,
+        Alert::NowOnHolder if is_about_holder => Urgency::Clients,
+        Alert::Now => Urgency::Clients,
+        Alert::NowOnHolder | Alert::Soon | Alert::SoonWithCause => Urgency::Failover,
+        Alert::SoonIfNeededOff if is_needed_off => Urgency::Failover,
+        _ if includes_alert(problem, Alert::SoonWithCause) => Urgency::Failover,
+        Alert::NowIfUnanswered
+        | Alert::SoonIfNeededOff
+        | Alert::Later
+        | Alert::LaterIfNoHostLost => {
+            return Some(Concern { subject: subject_of(problem), host, urgency: Urgency::Minor });
         }
-        Name::CannotFence if is_needed_off => Urgency::Failover,
-        _ if problem.includes(&Name::AddressListDiffers) => Urgency::Failover,
-        _ => return Some(Concern { subject: subject_of(problem), host, urgency: Urgency::Minor }),
     };
     Some(Concern { subject: format!("{} {host}", problem.name), host, urgency })
 }
 
+/// Whether a problem, or a condition that it causes, is alerted in this way.
+fn includes_alert(problem: &Problem, alert: Alert) -> bool {
+    problem.names().any(|name| name.meaning().alert == alert)
+}
+
 /// Whether a minor warning shares the alert of a more urgent concern.
 fn follows_from(poll: &Poll<'_>, problem: &Problem, cause: &Concern) -> bool {
-    const OF_MISSING_VOTES: [Name; 6] = [
-        Name::DecidesAlone,
-        Name::NeverHeardPeer,
-        Name::ReloadWaits,
-        Name::SafetyWaits,
-        Name::VoterNotAdded,
-        Name::VoteLent,
-    ];
-
     let is_about_whole_host = cause.subject == cause.host;
-    if is_about_whole_host && OF_MISSING_VOTES.iter().any(|name| problem.includes(name)) {
+    if is_about_whole_host && includes_alert(problem, Alert::LaterIfNoHostLost) {
         return true;
     }
 

@@ -5,6 +5,7 @@ use vipd_formats::types::{Family, Instant};
 use vipd_formats::wire::peer::fact::Fact;
 
 use crate::monitoring::message::Monitoring;
+use crate::monitoring::message::row::Sharing;
 use crate::monitoring::status::{Condition, Name, Role, Severity, Status};
 use crate::node::event::notice::{Notice, PeerNotices};
 
@@ -13,7 +14,7 @@ pub(super) fn notices(status: &Status) -> Vec<Notice> {
     let mut all = Vec::new();
     let own =
         status.conditions.iter().filter(|c| c.about.is_none() && c.severity >= Severity::Warn);
-    for fault in own.filter(|condition| Name::SHARED.contains(&condition.name)) {
+    for fault in own.filter(|condition| condition.name.is_shared()) {
         let first_sentence = fault.text.split(". ").next().unwrap_or_default();
         all.push(Notice {
             detail: first_sentence.to_owned(),
@@ -36,15 +37,17 @@ pub(super) fn notices(status: &Status) -> Vec<Notice> {
 }
 
 pub(super) fn add_those_of_peers(status: &mut Status) {
-    for name in Name::SHARED {
+    for name in Name::ALL {
+        let Sharing::Shared(effect) = name.meaning().sharing else { continue };
+
         // If this host cannot reach the receiver either, one warning is enough.
-        if name == Name::AlertUndelivered && status.conditions.iter().any(|c| c.name == name) {
+        if *name == Name::AlertUndelivered && status.conditions.iter().any(|c| c.name == *name) {
             continue;
         }
         for (node, Notice { since, detail, .. }) in
             status.notices.about(Fact::Fault { condition: name.as_str() })
         {
-            let fact = Monitoring::OfPeer { node, name: name.clone(), what: detail };
+            let fact = Monitoring::OfPeer { node, name: name.clone(), what: detail, effect };
             status.conditions.push(Condition::new(*since, fact));
         }
     }

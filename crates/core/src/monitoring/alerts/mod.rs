@@ -38,6 +38,7 @@ use vipd_formats::config::{Config, Hook, HookKind};
 use vipd_formats::types::{Family, Instant};
 use vipd_formats::wire::peer::fact::Fact;
 
+use crate::monitoring::message::row::About;
 use crate::monitoring::status::{GroupStatus, Name, Note, Severity, Status};
 use crate::monitoring::verdict::{Group, Problem, Summary};
 use crate::node::event::notice::Notice;
@@ -271,7 +272,8 @@ fn excuse_new_differences(status: &mut Status) {
     for condition in status.conditions.iter_mut().chain(of_groups) {
         // A lease begins only when the hosts may vote.
         let wait = if condition.name == Name::SafetyWaits { vote_time } else { Duration::ZERO };
-        if condition.is_difference() && now < condition.since.max(reloaded) + ROLLOUT_TIME + wait {
+        let is_difference = condition.name.meaning().about == About::Difference;
+        if is_difference && now < condition.since.max(reloaded) + ROLLOUT_TIME + wait {
             condition.severity = Severity::Info;
         }
     }

@@ -410,7 +410,8 @@ impl From<Hook<'_>> for Words {
                 hook_call(hook, call),
                 "The addresses are not affected, but the hook did not do its work",
                 format!("Correct it, and test it with `vipctl hook {}`", hook.name),
-            ),
+            )
+            .subject(&hook.name),
             Hook::Behind { group, dropped, waiting } => {
                 let of = group.map(|group| format!(" of {group}")).unwrap_or_default();
                 warn(

@@ -51,14 +51,15 @@ impl From<Check<'_>> for Words {
                 ),
             },
             Check::Failing { check, found, effect } => {
-                fails(Name::CheckFailing, check, found, effect)
+                fails(Name::CheckFailing, check, found, effect).subject(check)
             }
             Check::Unknown { check, found, effect: Effect::Role } => warn(
                 Name::CheckUnknown,
                 format!("check {check} cannot find out the role of the database: {found}"),
                 "This host keeps what it serves until the check passes on another one, and takes nothing over",
                 "Look at the server that the check asks",
-            ),
+            )
+            .subject(check),
             Check::Unknown { check, found, effect } => warn(
                 Name::CheckUnknown,
                 format!("check {check} gives no result: {found}"),
@@ -68,7 +69,8 @@ impl From<Check<'_>> for Words {
                     "This host keeps what it serves, but others are preferred for a takeover"
                 },
                 "If this lasts, run `vipctl doctor`",
-            ),
+            )
+            .subject(check),
         }
     }
 }

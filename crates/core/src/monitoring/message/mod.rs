@@ -20,6 +20,7 @@ mod name;
 mod network;
 mod pair;
 mod reach;
+pub mod row;
 mod stored;
 mod voting;
 pub(crate) mod words;
@@ -54,10 +55,18 @@ pub struct Words {
     /// What it means for clients, and what to do.
     advice: Option<(String, String)>,
     about: Option<String>,
+    subject: Option<String>,
 }
 
 fn info(name: Name, what: impl Into<String>) -> Words {
-    Words { name, severity: Severity::Info, what: what.into(), advice: None, about: None }
+    Words {
+        name,
+        severity: Severity::Info,
+        what: what.into(),
+        advice: None,
+        about: None,
+        subject: None,
+    }
 }
 
 fn warn(
@@ -83,6 +92,11 @@ impl Words {
     /// Names the other node or router that the fact concerns.
     fn about<'a>(self, node: impl Into<Option<&'a str>>) -> Self {
         Self { about: node.into().map(str::to_owned), ..self }
+    }
+
+    /// Names the check or the hook that the fact concerns.
+    fn subject(self, name: &str) -> Self {
+        Self { subject: Some(name.to_owned()), ..self }
     }
 
     /// What happened, without the advice.
@@ -127,7 +141,9 @@ impl Condition {
     pub fn new(since: Instant, fact: impl Into<Words>) -> Self {
         let words = fact.into();
         let text = words.text();
-        Self { name: words.name, severity: words.severity, text, since, about: words.about }
+        let Words { name, severity, about, subject, .. } = words;
+        debug_assert!(name.row().is_some(), "the condition {name} has no row in `name.rs`");
+        Self { name, severity, text, since, about, subject }
     }
 }
 

@@ -6,11 +6,12 @@ use super::{APPLY_FILE, Name, Words, warn};
 
 pub(super) const WITHOUT_DISK: &str =
     "Requests may fail if the proxy needs that disk, as nginx does for uploads";
-const WITHOUT_ROUTE: &str = "While it has the address, clients in other networks get no answer";
+pub(super) const WITHOUT_ROUTE: &str =
+    "While it has the address, clients in other networks get no answer";
 pub(super) const WITHOUT_SERVICE: &str = "After a failover to this host, clients may be refused";
 pub(super) const WITHOUT_VIPD: &str =
     "After its next reboot, this host would neither serve nor vote";
-const NOT_TOLD: &str = "Clients are not affected, but nobody may hear of an outage";
+pub(super) const NOT_TOLD: &str = "Clients are not affected, but nobody may hear of an outage";
 
 pub(crate) enum Monitoring<'a> {
     Undelivered {
@@ -33,6 +34,7 @@ pub(crate) enum Monitoring<'a> {
         node: &'a str,
         name: Name,
         what: &'a str,
+        effect: &'a str,
     },
 }
 
@@ -73,18 +75,7 @@ impl From<Monitoring<'_>> for Words {
                 format!("Repair the device: `vipctl doctor` on {by} shows its answer"),
             )
             .about(node),
-            Monitoring::OfPeer { node, name, what } => {
-                let effect = if name == Name::NoDefaultRoute {
-                    WITHOUT_ROUTE
-                } else if name == Name::DiskFailing {
-                    WITHOUT_DISK
-                } else if name == Name::AlertUndelivered {
-                    NOT_TOLD
-                } else if name == Name::WouldNotServe {
-                    WITHOUT_SERVICE
-                } else {
-                    WITHOUT_VIPD
-                };
+            Monitoring::OfPeer { node, name, what, effect } => {
                 let what = match what.strip_prefix("this host ") {
                     Some(rest) => format!("{node} {rest}"),
                     None => format!("on {node}, {what}"),

@@ -10,6 +10,7 @@ use vipd_formats::wire::peer::health::ProxyState;
 use vipd_formats::wire::peer::pair::{PairRole, PairState};
 
 use crate::health::check::CheckState;
+use crate::health::progress::Sign;
 use crate::health::rank::Rank;
 use crate::health::standing::Standing;
 use crate::lease::Lease;
@@ -488,6 +489,7 @@ fn own(now: Instant, group: &Group, state: &mut NodeState) {
             verdict: k.verdict,
             since: k.since,
             found: k.failure_text().to_owned(),
+            is_refused: k.verdict.is_none() && k.sign == Some(Sign::DatabaseRefuses),
         })
         .collect();
     let scores = group.health.failing_scores();

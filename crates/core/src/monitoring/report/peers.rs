@@ -95,12 +95,7 @@ impl View<'_> {
                 self.host.config().checks_of(&group.config.name).any(|c| c.name == name);
             let is_idle = has_idle && verdict.is_none() && text.is_empty();
             if is_of_group && !is_idle {
-                all.push(NodeCheck {
-                    name: name.to_owned(),
-                    verdict,
-                    since,
-                    found: text.to_owned(),
-                });
+                all.push(NodeCheck::of_peer(name, verdict, since, text));
             }
         }
         all

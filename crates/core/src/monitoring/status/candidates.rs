@@ -79,15 +79,20 @@ pub struct NodeCheck {
     pub since: Instant,
     /// Why the check fails or has no result.
     pub found: String,
+    /// Whether it cannot find out the role of a database, because that refuses clients.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_refused: bool,
 }
 
 impl NodeCheck {
-    /// A check of a database's role says this if it has proof. The other hosts only get its words.
+    /// A check of a database's role says this if it has proof. These words are part of the protocol,
+    /// because the other hosts get nothing else.
     pub const REFUSAL: &str = "the database refuses clients";
 
-    /// Whether the role is unknown because the database refuses clients.
-    pub(crate) fn finds_refusal(&self) -> bool {
-        self.verdict.is_none() && self.found.contains(Self::REFUSAL)
+    /// The result that another host has sent.
+    pub(crate) fn of_peer(name: &str, verdict: Option<bool>, since: Instant, found: &str) -> Self {
+        let is_refused = verdict.is_none() && found.contains(Self::REFUSAL);
+        Self { name: name.to_owned(), verdict, since, found: found.to_owned(), is_refused }
     }
 }
 

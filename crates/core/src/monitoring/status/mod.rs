@@ -17,6 +17,7 @@ use vipd_formats::config::{EffectKind, Safety};
 use vipd_formats::types::{Family, Instant, Priority, Version, VoterIx, VrId};
 use vipd_formats::wire::peer::KeyId;
 
+use super::message::row::Takeover;
 use super::status::moves::Move;
 use super::status::renamed::{Candidates, Epoch};
 use crate::node::event::decisions::Topic;
@@ -878,22 +879,17 @@ pub struct Condition {
     /// The node or router concerned, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub about: Option<String>,
+    /// The check or the hook concerned, if any.
+    #[serde(skip)]
+    pub subject: Option<String>,
 }
 
 impl Condition {
     /// Whether its host would not serve after a takeover, or would not be back after a reboot.
     pub(crate) fn is_obstacle(&self) -> bool {
-        let is_of_start =
-            matches!(self.name, Name::CannotRestart | Name::NotEnabled | Name::FileNotLoaded);
-        (is_of_start || self.name == Name::WouldNotServe) && self.severity >= Severity::Warn
-    }
-
-    /// Whether it shows that the files of the hosts differ, as they do for a moment in each change.
-    pub(crate) fn is_difference(&self) -> bool {
-        matches!(
-            self.name,
-            Name::ConfigurationDiffers | Name::AddressListDiffers | Name::SafetyWaits
-        )
+        let takeover = self.name.meaning().takeover;
+        matches!(takeover, Takeover::NoService | Takeover::UntilReboot)
+            && self.severity >= Severity::Warn
     }
 
     /// Whether it is about the holder of `group`. One that names no host is about this one.

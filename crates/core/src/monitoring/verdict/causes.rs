@@ -174,7 +174,7 @@ pub(super) fn causes<'a>(
             // Conditions about different hosts have different causes.
             let (theirs, own) = (&known.condition.about, &cause.condition.about);
             let is_fault_of_one_host =
-                [&known.condition.name, name].into_iter().any(|name| Name::SHARED.contains(name));
+                [&known.condition.name, name].into_iter().any(Name::is_shared);
             let same_host =
                 theirs == own || (!is_fault_of_one_host && (theirs.is_none() || own.is_none()));
             explains.contains(name) && same_group && same_host

@@ -5,6 +5,7 @@ use std::time::Duration;
 use vipd_formats::config::EffectKind;
 use vipd_formats::types::Priority;
 
+use crate::monitoring::message::row::{About, Clients, Takeover};
 use crate::monitoring::status::moves::Move;
 use crate::monitoring::status::{
     AddressState, CandidateStatus, Cause, Condition, GroupStatus, Name, Reported, Role, Severity,
@@ -39,13 +40,13 @@ fn failing_check(group: &GroupStatus) -> Option<String> {
 /// other host has the role.
 fn refusing_database(group: &GroupStatus) -> Option<String> {
     let holders = group.candidates.iter().filter(|node| node.holds && group.follows_database);
-    let check = holders.flat_map(|node| &node.checks).find(|check| check.finds_refusal())?;
+    let check = holders.flat_map(|node| &node.checks).find(|check| check.is_refused)?;
     Some(check.name.clone())
 }
 
 /// The machine that answers or advertises for a group that this host serves.
 pub(super) fn second_holder(group: &GroupStatus) -> Option<String> {
-    let shows_one = |c: &&Condition| matches!(c.name, Name::TwoHolders | Name::AddressConflict);
+    let shows_one = |c: &&Condition| c.name.meaning().clients == Clients::Divided;
     let mut found = group.conditions.iter().filter(shows_one).peekable();
     found.peek()?;
     Some(found.find_map(|c| c.about.clone()).unwrap_or_else(|| "another machine".to_owned()))
@@ -61,7 +62,10 @@ fn unanswered(group: &GroupStatus, broken: bool) -> Vec<String> {
 /// How many backups would serve all clients, if any other one would not.
 fn sound_backups(status: &Status, group: &GroupStatus) -> Option<usize> {
     let conditions = || status.conditions.iter().chain(&group.conditions);
-    if conditions().any(|c| c.name == Name::AddressListDiffers && c.severity >= Severity::Warn) {
+    let has_other_addresses = |c: &Condition| {
+        c.name.meaning().takeover == Takeover::OtherAddresses && c.severity >= Severity::Warn
+    };
+    if conditions().any(has_other_addresses) {
         return Some(0);
     }
 
@@ -80,7 +84,8 @@ fn sound_backups(status: &Status, group: &GroupStatus) -> Option<usize> {
 /// Whether the hosts are still taking a new file, or getting to know each other after one.
 fn is_changing(status: &Status, group: &GroupStatus, may_fail: Option<usize>) -> bool {
     let mut conditions = status.conditions.iter().chain(&group.conditions);
-    let has_new_difference = conditions.any(|c| c.is_difference() && c.severity < Severity::Warn);
+    let has_new_difference = conditions
+        .any(|c| c.name.meaning().about == About::Difference && c.severity < Severity::Warn);
     let is_new = status.now < status.changed_at() + SETTLING_TIME;
     has_new_difference || (is_new && may_fail == Some(0) && group.candidates.len() > 1)
 }
@@ -92,7 +97,7 @@ fn has_lost_address(group: &GroupStatus) -> bool {
         group.role == Role::Active && group.addresses.iter().any(|a| is_gone(a.state));
 
     let says_so = |condition: &Condition| {
-        matches!(condition.name, Name::AddressUnanswered | Name::AddressNotHeld)
+        condition.name.meaning().clients == Clients::Unanswered
             && condition.severity == Severity::Error
     };
     is_missing_here || group.conditions.iter().any(says_so)

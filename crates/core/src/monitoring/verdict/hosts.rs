@@ -6,6 +6,7 @@ use vipd_formats::config::EffectKind;
 use vipd_formats::config::Lease;
 use vipd_formats::types::Priority;
 
+use crate::monitoring::message::row::Takeover;
 use crate::monitoring::status::{
     CandidateStatus, Condition, DaemonState, DecisionStatus, FenceState, GroupStatus, Name,
     NodeCheck, ProxyState, Reported, Severity, Status, VoterStatus,
@@ -217,7 +218,7 @@ fn state(
     let unfit = |s: &CandidateStatus| s.priority == Some(Priority::LEAST);
     // Without a majority, a host cannot take over, even if it is healthy.
     let bars = |c: &Condition| {
-        c.name == Name::NoMajority || (c.name == Name::NotHeard && c.severity == Severity::Error)
+        c.name.meaning().takeover == Takeover::NoVotes && c.severity == Severity::Error
     };
     let in_maintenance =
         |(group, _): &(&GroupStatus, &CandidateStatus)| status.maintenance(&group.name).is_some();

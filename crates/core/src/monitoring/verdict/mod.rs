@@ -105,6 +105,7 @@ fn cluster(status: &Status, now: Now, only: Option<&str>) -> Summary {
             text: cause.condition.text.clone(),
             since: now.at(cause.condition.since),
             explains: cause.explains.iter().map(ToString::to_string).collect(),
+            subject: cause.condition.subject.clone(),
         })
         .collect();
     let is_about = |d: &&DecisionStatus| {
@@ -168,6 +169,7 @@ pub(super) fn decision(decision: &DecisionStatus) -> Problem {
         ),
         since: at.unwrap_or_default(),
         explains: Vec::new(),
+        subject: None,
     }
 }
 

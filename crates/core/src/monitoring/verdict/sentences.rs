@@ -1,5 +1,6 @@
 //! The verdict on a group, in words.
 
+use crate::monitoring::message::row::{Clients, Takeover};
 use crate::monitoring::status::{Name, Reported, Standing};
 
 use super::{Group, HostState, Problem, State, Summary, refuses_clients};
@@ -99,7 +100,7 @@ fn partial_outage(holder: &str, group: &Group, summary: &Summary) -> Option<Stri
         let is_about_holder = problem.host.as_deref() == Some(holder);
         let effect = if name == Name::PortGone && standing == Some(Standing::PortGone) {
             "SOME CLIENTS ARE REFUSED"
-        } else if is_about_holder && matches!(name, Name::PortClosed | Name::BackendDown) {
+        } else if is_about_holder && name.meaning().clients == Clients::SomeUnserved {
             "SOME CLIENTS MAY NOT BE SERVED"
         } else {
             continue;
@@ -161,7 +162,7 @@ fn safety(group: &Group, summary: &Summary) -> Option<String> {
         _ if group.maintenance => "Maintenance: NO OTHER HOST TAKES OVER if it fails".to_owned(),
         _ if let Some(obstacle) = &group.obstacle => {
             let host = obstacle.about.as_ref().unwrap_or(&summary.node);
-            if obstacle.name == Name::WouldNotServe {
+            if obstacle.name.meaning().takeover == Takeover::NoService {
                 format!("NOT SAFE: {host} may not serve after a failover")
             } else {
                 format!("NOT SAFE: {host} would not be back after a reboot")

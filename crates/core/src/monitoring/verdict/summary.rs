@@ -299,6 +299,9 @@ pub struct Problem {
     pub since: Timestamp,
     /// The names of the conditions that this one causes.
     pub explains: Vec<String>,
+    /// The check or the hook that it concerns, if any.
+    #[serde(skip)]
+    pub subject: Option<String>,
 }
 
 impl Problem {
@@ -306,6 +309,11 @@ impl Problem {
     pub fn troubles(&self, group: &str) -> bool {
         let is_about = self.groups.is_empty() || self.groups.iter().any(|name| name == group);
         is_about && self.severity >= Level::Warn
+    }
+
+    /// The name of the condition, and those of the conditions that it causes.
+    pub(crate) fn names(&self) -> impl Iterator<Item = Name> {
+        std::iter::once(&self.name).chain(&self.explains).map(|name| Name::from(name.as_str()))
     }
 
     /// Whether it is this condition, or its cause.

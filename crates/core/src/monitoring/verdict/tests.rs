@@ -12,7 +12,7 @@ use crate::monitoring::status::{
 pub(super) fn condition(name: &str, severity: Severity, about: &str) -> Condition {
     let (text, since) = (format!("text of {name} {about}"), Instant::BOOT);
     let about = (!about.is_empty()).then(|| about.to_owned());
-    Condition { name: name.into(), severity, text, since, about }
+    Condition { name: name.into(), severity, text, since, about, subject: None }
 }
 
 /// Hap1 serves, and a check has these results on the two hosts.
@@ -190,8 +190,8 @@ fn a_holder_whose_database_refuses_clients_is_down() {
     for (found, expected) in [(NodeCheck::REFUSAL, State::NotServed), ("no answer", State::Ok)] {
         let mut status = status("require", [true, false]);
         status.groups[0].follows_database = true;
-        let check = &mut status.groups[0].candidates[0].checks[0];
-        (check.verdict, check.found) = (None, found.to_owned());
+        status.groups[0].candidates[0].checks[0] =
+            NodeCheck::of_peer("web", None, Instant::BOOT, found);
         assert_eq!(summary(&status).groups[0].state, expected, "{found}");
     }
 }

@@ -79,7 +79,12 @@ pub(crate) fn sign_words(group: &Group, check: &CheckState) -> Option<Words> {
         Sign::NoServerUp => Some(Fitness::NoServerUp { node: None }.into()),
         Sign::Slow => Some(Fitness::ClientsWait { node: None, is_stalled: false }.into()),
         Sign::Stalled => Some(Fitness::ClientsWait { node: None, is_stalled: true }.into()),
-        Sign::Hung | Sign::Waiting | Sign::PortGone | Sign::ServerUp | Sign::OnlyUnchecked => None,
+        Sign::Hung
+        | Sign::Waiting
+        | Sign::PortGone
+        | Sign::ServerUp
+        | Sign::OnlyUnchecked
+        | Sign::DatabaseRefuses => None,
     }
 }
 
