@@ -216,5 +216,6 @@ pub(crate) fn condition(
         since,
         about,
         subject: None,
+        groups: Vec::new(),
     }
 }

@@ -254,6 +254,7 @@ pub(crate) fn status() -> Status {
             since: now,
             about: None,
             subject: None,
+            groups: Vec::new(),
         }],
         ..Status::default()
     }

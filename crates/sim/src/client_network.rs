@@ -46,6 +46,10 @@ pub struct ClientNetwork {
     pub deaf: [bool; 3],
     pub mute: [bool; 3],
     pub firewalls: [Drops; 3],
+    /// The service of these hosts refuses connections to the virtual addresses.
+    pub refuses: [bool; 3],
+    /// No client connects to the service.
+    pub is_idle: bool,
     /// The host whose neighbour table has a client.
     pub knows_client: Option<usize>,
     /// That client answers no question.
@@ -76,6 +80,19 @@ impl World {
                 ));
             }
             Action::ListPorts => return Some(ProbeEvent::Ports(LISTENING.to_vec())),
+            Action::FindClient(group, address) => {
+                let syn = Packet {
+                    source: CLIENT.0,
+                    target: address.ip(),
+                    mac: Mac::BROADCAST,
+                    port: Some(address.port()),
+                };
+                let admits_only_clients = self.clients_network.firewalls[host] == Drops::Everything;
+                let is_open = admits_only_clients
+                    || matches!(self.ip_answer(host, syn), Some(Answer::Accepted(_)));
+                return (is_open && !self.clients_network.is_idle)
+                    .then_some(ProbeEvent::MayHaveClient(group));
+            }
             Action::Probe { ifindex, target, .. } => (ifindex, target, None),
             Action::ProbeIp(ifindex, packet) => (ifindex, packet.target, Some(packet)),
             _ => return None,
@@ -119,8 +136,12 @@ impl World {
             Drops::Others => packet.port != Some(5000),
             Drops::Everything => true,
         };
+        let is_virtual = packet.target != self.config.nodes[owner].address;
         let answer = match packet.port {
             None => Answer::Echo,
+            Some(port) if is_virtual && self.clients_network.refuses[owner] => {
+                Answer::Refused(port)
+            }
             Some(80) if self.is_proxy_listening(owner) => Answer::Accepted(80),
             Some(port) if LISTENING.contains(&port) => Answer::Accepted(port),
             Some(port) => Answer::Refused(port),

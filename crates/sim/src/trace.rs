@@ -91,6 +91,7 @@ fn describe(node: Option<&Node>, action: &Action) -> Option<String> {
         | Action::FindLocalClients(..)
         | Action::FindLargeReceive(_)
         | Action::CountConnections(_)
+        | Action::FindClient(..)
         | Action::AwaitClient(..) => {
             format!("{action:?}")
         }

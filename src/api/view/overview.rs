@@ -197,15 +197,16 @@ fn hosts(page: &mut Page, summary: &Summary, view: &View) {
     let text = table(&heads, &rows, view.width, view.color);
     let kinds =
         std::iter::once(LineKind::Frame).chain(summary.hosts.iter().map(|h| match h.state {
-            HostState::Serves | HostState::Ready | HostState::Votes | HostState::Unknown => {
-                LineKind::Healthy
-            }
+            HostState::Serves
+            | HostState::Ready
+            | HostState::Recovering
+            | HostState::Votes
+            | HostState::Unknown => LineKind::Healthy,
             HostState::Unfit
             | HostState::NotReady
             | HostState::Standby
             | HostState::Banned
             | HostState::Maintenance
-            | HostState::Recovering
             | HostState::Silent
             | HostState::Refused
             | HostState::Stopped
@@ -235,7 +236,7 @@ fn state_text(host: &Host, several: bool, view: &View) -> (String, Tone) {
         HostState::Serves => ("serves".to_owned(), Tone::Good),
         HostState::Ready => (format!("ready{next}"), Tone::Plain),
         HostState::Unfit => ("UNHEALTHY".to_owned(), Tone::Bad),
-        HostState::Recovering => (format!("recovering{next}"), Tone::Warn),
+        HostState::Recovering => (format!("recovering{next}"), Tone::Plain),
         HostState::NotReady => ("not ready".to_owned(), Tone::Warn),
         HostState::Standby => ("in standby".to_owned(), Tone::Warn),
         HostState::Banned => ("banned".to_owned(), Tone::Warn),

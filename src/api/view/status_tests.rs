@@ -128,6 +128,7 @@ fn many_problems_fit_into_eighty_columns() {
         since: at(20),
         about: None,
         subject: None,
+        groups: Vec::new(),
     });
     let mut s = node(vec![g]);
     s.peers.clear();
@@ -141,6 +142,7 @@ fn many_problems_fit_into_eighty_columns() {
         since: at(90_000),
         about: None,
         subject: None,
+        groups: Vec::new(),
     });
     s.dropped.push(("unknown-vrid".into(), 7));
     assert_eq!(

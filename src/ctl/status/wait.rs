@@ -1,14 +1,16 @@
 //! `vipctl wait`: returns when this host is back, so that the next one may be rebooted.
 
+use std::collections::BTreeSet;
+use std::io::{self, Write as _};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use vipd_core::monitoring::status::{DaemonState, Name, Reported, Standing, Status};
+use vipd_core::monitoring::status::{DaemonState, Ready, Reported, Standing, Status};
 use vipd_formats::types::Instant;
 use vipd_linux::system::clock;
 
 use crate::api::client::{Client, ClientError};
-use crate::api::summary::{Group, HostState, Problem, State, Summary, is_as_intended, votes_now};
+use crate::api::summary::{Group, Host, HostState, State, Summary, is_as_intended, votes_now};
 use crate::cli::{Common, exit};
 use crate::ctl::failure::Failure;
 use crate::ctl::is_witness;
@@ -18,23 +20,29 @@ use crate::ctl::terminal::{json, print};
 const PAUSE: Duration = Duration::from_millis(100);
 /// A vipd that starts sets the rights of its socket within this time.
 const PERMISSION_LIMIT: Duration = Duration::from_secs(2);
+/// A wait that is shorter than this prints nothing.
+const QUIET_TIME: Duration = Duration::from_secs(1);
 
 pub(in crate::ctl) async fn wait(common: &Common, timeout: Duration) -> Result<u8, Failure> {
-    let end = clock::now() + timeout;
+    let began = clock::now();
     let (mut first_answer, mut first_denial) = (None, None);
+    let mut told = BTreeSet::new();
     loop {
         // The directory of a witness appears only when it starts.
         let socket = if is_witness(common) { common.witness_socket() } else { common.socket() };
-        let failure = match Client::new(socket).status().await {
+        let (awaited, failure) = match Client::new(socket).status().await {
             Ok(status) => match readiness(&status, *first_answer.get_or_insert(status.now)) {
                 Ok(summary) => {
                     let text = if common.json { json(&summary) } else { success(&summary) };
                     return print(text.as_bytes()).map(|()| exit::OK);
                 }
-                Err(missing) => Failure::Other(format!(
-                    "after {} s, {missing}\nDo not stop another host yet. `vipctl status` says more",
-                    timeout.as_secs()
-                )),
+                Err(missing) => {
+                    let failure = Failure::Other(format!(
+                        "after {} s, {missing}\nDo not stop another host yet. `vipctl status` says more",
+                        timeout.as_secs()
+                    ));
+                    (missing.lines().next().unwrap_or_default().to_owned(), failure)
+                }
             },
             Err(error) => {
                 if matches!(error, ClientError::Permission { .. })
@@ -42,11 +50,16 @@ pub(in crate::ctl) async fn wait(common: &Common, timeout: Duration) -> Result<u
                 {
                     return Err(error.into());
                 }
-                error.into()
+                ("vipd does not answer".to_owned(), error.into())
             }
         };
-        if clock::now() >= end {
+
+        if clock::now() >= began + timeout {
             return Err(failure);
+        }
+        if clock::now() >= began + QUIET_TIME && !common.json && told.insert(awaited.clone()) {
+            // A closed stderr must not end the wait.
+            let _ = writeln!(io::stderr(), "waiting: {awaited}");
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -74,6 +87,7 @@ fn readiness(status: &Status, since: Instant) -> Result<Summary, String> {
     }
 
     let missing = missing_vote(status, since)
+        .or_else(|| summary.groups.iter().find_map(missing_evidence))
         .or_else(|| missing_here(&summary))
         .or_else(|| summary.groups.iter().find_map(|group| missing_in_group(&summary, group)));
     match (missing, summary.problems.first()) {
@@ -102,6 +116,10 @@ fn missing_vote(status: &Status, since: Instant) -> Option<String> {
     Some(format!("no new report has come from {}", silent.name))
 }
 
+fn missing_evidence(group: &Group) -> Option<String> {
+    Some(group.backup_that_is(Ready::NotYetKnown)?.readiness.why.clone())
+}
+
 fn missing_here(summary: &Summary) -> Option<String> {
     let me = summary.hosts.iter().find(|host| host.name == summary.node)?;
     if me.state == HostState::Standby {
@@ -128,20 +146,19 @@ fn missing_in_group(summary: &Summary, group: &Group) -> Option<String> {
     if let Some(drain) = group.drain.as_ref().filter(|drain| !drain.is_over()) {
         return Some(format!("{} is still draining", drain.node));
     }
-    let unready = summary.hosts.iter().filter(|host| !is_ready(host.state));
-    let unready: Vec<_> = unready.map(|host| host.name.as_str()).collect();
-    // Two nodes that fence each other never have a vote to spare.
-    let is_whole_pair = group.epoch.is_some()
-        && summary.hosts.len() == 2
-        && unready.is_empty()
-        && group.next.is_some()
-        && !summary.problems.iter().any(|problem| is_flaw_of_backup(problem, group, summary));
-    if is_whole_pair {
+    if group.is_whole_pair(summary) && group.next.is_some() {
         return None;
     }
     if group.may_fail != Some(0) {
         return group.changing.then(|| "the cluster is still changing".to_owned());
     }
+
+    let is_unready = |host: &&Host| {
+        let mut own = group.backups.iter().filter(|backup| backup.host == host.name);
+        !is_ready(host.state) || own.any(|backup| backup.readiness.ready == Ready::No)
+    };
+    let unready: Vec<_> =
+        summary.hosts.iter().filter(is_unready).map(|host| host.name.as_str()).collect();
     let text = format!("{} is not safe if another host fails", group.name);
     Some(if unready.is_empty() {
         text
@@ -150,12 +167,6 @@ fn missing_in_group(summary: &Summary, group: &Group) -> Option<String> {
     })
 }
 
-fn is_flaw_of_backup(problem: &Problem, group: &Group, summary: &Summary) -> bool {
-    let host = problem.host.as_ref().unwrap_or(&summary.node);
-    let is_flaw = Name::from(problem.name.as_str()).is_flaw();
-    is_flaw && problem.troubles(&group.name) && group.next.as_ref() == Some(host)
-}
-
 fn is_ready(state: HostState) -> bool {
-    matches!(state, HostState::Serves | HostState::Ready | HostState::Votes)
+    matches!(state, HostState::Serves | HostState::Ready | HostState::Recovering | HostState::Votes)
 }

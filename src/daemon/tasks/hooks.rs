@@ -219,7 +219,8 @@ impl Hooks {
                 let (since, why) = all.stats.get(&hook.name)?.refusal.as_ref()?;
                 let what = &format!("the hook {}", hook.name);
                 let step = "Repair that; `vipctl check` shows more";
-                Some(Condition::new(*since, message::Host::CannotStart { what, why, step }))
+                let fact = message::Host::CannotStart { what, why, step };
+                Some(Condition::new(*since, fact).for_groups(&hook.groups))
             });
         let conditions = failing_since.chain(dropped_since).chain(refusals).collect();
         (stats.iter().map(|hook_stats| hook_stats.status.clone()).collect(), conditions)

@@ -42,6 +42,10 @@ pub(crate) fn list_ports(inbox: &Inbox) {
 /// Tells the core on which ports the proxy of each group serves clients. It never ends.
 pub(crate) async fn follow_proxy_ports(shared: Arc<Shared>) {
     const INTERVAL: Duration = Duration::from_secs(5);
+    // In a boot, the proxy may start after vipd, and `vipctl wait` waits for its ports.
+    const FIRST_INTERVAL: Duration = Duration::from_secs(1);
+
+    let hurries_until = clock::now() + 3 * INTERVAL;
     loop {
         let config = shared.config();
         if config.groups.iter().any(|group| config.probes(group) && config.watches(group)) {
@@ -50,7 +54,8 @@ pub(crate) async fn follow_proxy_ports(shared: Arc<Shared>) {
                 shared.inbox.report(Event::ClientProbe(ProbeEvent::ProxyPorts(ports))).await;
             }
         }
-        clock::next_period(INTERVAL).await;
+        clock::next_period(if clock::now() < hurries_until { FIRST_INTERVAL } else { INTERVAL })
+            .await;
     }
 }
 
@@ -83,22 +88,38 @@ fn proxy_ports(config: &Config) -> io::Result<BTreeMap<String, Vec<u16>>> {
 
 /// Tells the core if another machine opens a connection to an address of a group.
 pub(crate) fn await_client(group: GroupId, address: SocketAddr, inbox: &Inbox) {
+    const INTERVAL: Duration = Duration::from_millis(250);
+
     let inbox = inbox.clone();
     tokio::spawn(async move {
         // Without an answer, the core believes the backups.
-        if gets_client(address).await.unwrap_or(false) {
+        if gets_client(move || NewClients::watch(address), INTERVAL).await.unwrap_or(false) {
             inbox.report(Event::ClientProbe(ProbeEvent::NewClient(group, address.ip()))).await;
         }
     });
 }
 
-async fn gets_client(address: SocketAddr) -> io::Result<bool> {
-    const INTERVAL: Duration = Duration::from_millis(250);
+/// Tells the core if another machine has or opens a connection to an address of a group.
+pub(crate) fn find_client(group: GroupId, address: SocketAddr, inbox: &Inbox) {
+    const INTERVAL: Duration = Duration::from_secs(1);
 
+    let inbox = inbox.clone();
+    tokio::spawn(async move {
+        // Without an answer, nothing proves that no client gets through.
+        if gets_client(move || NewClients::watch_all(address), INTERVAL).await.unwrap_or(true) {
+            inbox.report(Event::ClientProbe(ProbeEvent::MayHaveClient(group))).await;
+        }
+    });
+}
+
+async fn gets_client(
+    begin: impl FnOnce() -> io::Result<NewClients> + Send + 'static,
+    interval: Duration,
+) -> io::Result<bool> {
     let until = clock::now() + CLIENT_WATCH_TIME;
-    let mut watch = spawn_blocking(move || NewClients::watch(address)).await??;
+    let mut watch = spawn_blocking(begin).await??;
     while clock::now() < until {
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(interval).await;
 
         let poll = move || watch.has_any().map(|has_any| (!has_any).then_some(watch));
         let Some(still_waiting) = spawn_blocking(poll).await?? else { return Ok(true) };

@@ -1,5 +1,5 @@
 //! Repeats the tests of what only a takeover would start: hooks, and proxies that run on the holder alone.
-//! The results change the verdict, and never move an address.
+//! A host that fails them is not ready, but a holder keeps its addresses.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -48,9 +48,13 @@ impl Readiness {
 
     async fn test_proxies(&self, config: &Config) {
         let mut found = Vec::new();
-        let proxies = config.groups.iter().flat_map(|group| &group.proxy);
-        for proxy in proxies.filter(|proxy| proxy.run == Run::Active) {
-            found.extend(obstacle(&proxy.what).await);
+        for group in &config.groups {
+            if let Some(proxy) = group.proxy.as_ref().filter(|proxy| proxy.run == Run::Active) {
+                let only = std::slice::from_ref(&group.name);
+                found.extend(
+                    obstacle(&proxy.what).await.map(|condition| condition.for_groups(only)),
+                );
+            }
         }
 
         let mut known = lock(&self.0);

@@ -23,7 +23,7 @@ use crate::daemon::state::files::NodeFiles;
 use super::checks::Checks;
 use super::drain_lookups::{DrainLookups, Lookup};
 use super::fencing::Fencing;
-use super::lookups::{await_client, list_neighbours, list_ports};
+use super::lookups::{await_client, find_client, list_neighbours, list_ports};
 use super::monitoring::Monitoring;
 use super::reach::Reach;
 use super::shared::Shared;
@@ -123,6 +123,7 @@ impl Work {
             }
             Action::FindLargeReceive(interface) => drains.ask(Lookup::LargeReceive(interface)),
             Action::AwaitClient(group, address) => await_client(group, address, inbox),
+            Action::FindClient(group, address) => find_client(group, address, inbox),
             Action::SaveRecord { .. } | Action::SaveLoan(_) => files.membership.save(action, inbox),
             Action::SaveDecisions(all) => drop(files.decisions.save(all)),
             Action::SaveSafety { leased, .. } => files.history.save_leased(leased),

@@ -69,7 +69,7 @@ impl Drains {
             }
 
             let ends_at = shutdown_end(began, group);
-            let successors = fit_successors(step.host, step.now, group);
+            let successors = step.host.fit_successors(step.now, group);
             let skipped_because = if !group.awaits_drain() {
                 None
             } else if successors == Voters::NONE {
@@ -189,12 +189,5 @@ fn chosen_successor(host: &Host, group: &Group) -> Option<VoterIx> {
         host.lease()?.drain_for(host.place(group.id)?)
     } else {
         group.pair.pending.drain_for()
-    }
-}
-
-fn fit_successors(host: &Host, now: Instant, group: &Group) -> Voters {
-    match host.lease().zip(host.place(group.id)) {
-        Some((lease, place)) if group.is_leased() => lease.fit_successors(now, place),
-        _ => group.fit_successors(now),
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use vipd_formats::config::{self, Effect, Subject};
 use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::fact::BackendId;
 
 use super::progress::Sign;
 use super::proxy_checks::ProxyTie;
@@ -49,6 +50,9 @@ pub struct CheckResult {
     /// The backends of HAProxy that have no server up.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_backends: Vec<String>,
+    /// Those in which a server has passed its check.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub working_backends: Vec<BackendId>,
 }
 
 /// A group's view of one check on this host.
@@ -67,6 +71,10 @@ pub(crate) struct CheckState {
     pub(crate) sign_since: Instant,
     pub(crate) lost_backends: Vec<String>,
     pub(crate) lost_backends_since: Instant,
+    /// A reload of HAProxy does not clear these, or a backup would seem to lack nothing for a moment.
+    pub(crate) working_backends: Vec<BackendId>,
+    /// When the last run began that has been reported as passed.
+    pub(super) passed_at: Instant,
     /// The latest runs have got no answer.
     pub(super) is_silent: bool,
     /// Since when the check has found a server up on another node.
@@ -107,6 +115,18 @@ impl CheckState {
             self.sign = sign;
             self.sign_since = now;
             self.lacks_servers = false;
+        }
+    }
+
+    fn set_backends(&mut self, now: Instant, result: &CheckResult) {
+        if self.lost_backends != result.lost_backends {
+            self.lost_backends.clone_from(&result.lost_backends);
+            self.lost_backends_since = now;
+        }
+
+        let cannot_run = result.verdict.is_none() && result.sign != Some(Sign::NotCheckedYet);
+        if result.passed == Some(true) || cannot_run {
+            self.working_backends.clone_from(&result.working_backends);
         }
     }
 
@@ -212,6 +232,8 @@ fn unknown(now: Instant, check: &config::Check) -> CheckState {
         sign_since: now,
         lost_backends: Vec::new(),
         lost_backends_since: now,
+        working_backends: Vec::new(),
+        passed_at: Instant::BOOT,
         is_silent: false,
         server_elsewhere_since: None,
         lacks_servers: false,
@@ -449,9 +471,9 @@ impl Health {
             check.is_silent = result.silent_since.is_some();
         }
         check.set_sign(now, result.sign);
-        if check.lost_backends != result.lost_backends {
-            check.lost_backends.clone_from(&result.lost_backends);
-            check.lost_backends_since = now;
+        check.set_backends(now, result);
+        if result.passed == Some(true) {
+            check.passed_at = result.began;
         }
 
         let first = !std::mem::replace(&mut check.ran, true) || was_idle;

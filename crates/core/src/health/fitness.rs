@@ -44,6 +44,21 @@ pub(crate) enum Hold {
     Unheard(String),
 }
 
+/// How the ports of this host reply at its own address, compared with those of the other nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum PortEvidence {
+    /// There is no port, or no probe.
+    #[default]
+    NotCompared,
+    /// The others have not asked yet.
+    Awaited,
+    /// They reply as well as on any other node, which may be not at all.
+    AsOnOthers,
+    /// One has replied worse, and is being asked again.
+    InDoubt,
+    Closed,
+}
+
 /// The findings of the client probe.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ClientLimits {
@@ -51,6 +66,12 @@ pub(crate) struct ClientLimits {
     pub(crate) hold: Option<Hold>,
     /// What is wrong with the ports of this host, short of a fault.
     pub(crate) flaw: Option<Standing>,
+    pub(crate) ports: PortEvidence,
+    /// The holder's proxy listens on the watched port for the floating address, and this one's does not.
+    pub(crate) lacks_listener: bool,
+    /// The floating address did not answer here, while the host's own one did. Only a holder can show that
+    /// this is repaired.
+    pub(crate) has_failed_address: bool,
 }
 
 impl ClientLimits {
@@ -69,6 +90,8 @@ pub(crate) struct Fitness {
     pub(crate) holder_rank: Option<Rank>,
     /// This host lacks a default route that another one has.
     pub(crate) lacks_route: bool,
+    /// See [`Evidence::has_flaw`](super::readiness::Evidence::has_flaw).
+    pub(crate) has_flaw: bool,
     /// The length of the pause of this holder, once operators have been told of it.
     pub(crate) reported_pause: Option<Duration>,
     /// How long a lower penalty must last before it counts.

@@ -10,6 +10,7 @@ pub(crate) mod peers;
 pub mod progress;
 pub mod proxy_checks;
 pub mod rank;
+pub(crate) mod readiness;
 pub mod runs;
 mod signs;
 pub mod standing;

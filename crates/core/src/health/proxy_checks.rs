@@ -64,7 +64,7 @@ struct Wait {
 }
 
 impl ProxyTie {
-    fn is_of_proxy(&self) -> bool {
+    pub(super) fn is_of_proxy(&self) -> bool {
         self.evidence.is_some() && !self.is_disproved
     }
 
@@ -76,6 +76,11 @@ impl ProxyTie {
     /// Whether a hang that the check sees leads to a restart after the move.
     pub(super) fn may_kill_hung(&self) -> bool {
         self.may_kill && self.run == Run::Always
+    }
+
+    /// Whether the proxy starts, so that the results of the check do not count yet.
+    pub(super) fn withholds_results(&self) -> bool {
+        self.wait.is_some()
     }
 
     pub(super) fn has_answered(&self) -> bool {

@@ -26,6 +26,9 @@ impl Rank {
     pub const UNFIT: u8 = u8::MAX;
     /// The penalty of a host that can serve but is chosen last.
     pub const LAST_RESORT: u8 = Self::UNFIT - 1;
+    /// The penalty of a host that works again, while its recovery delay lasts. It is chosen after those
+    /// that have not failed.
+    pub(crate) const RECOVERING: u8 = 1;
     /// The rank of a host of which nothing good is known.
     pub const NONE: Self = Self { penalty: Self::UNFIT, conflicts: 0, priority: Priority::LEAST };
 

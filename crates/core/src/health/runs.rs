@@ -123,6 +123,7 @@ impl CheckRuns {
             silent_since: self.debounce.silent_since().into_iter().chain(hung_since).min(),
             sign: clues.sign,
             lost_backends: clues.lost_backends,
+            working_backends: clues.working_backends,
         })
     }
 

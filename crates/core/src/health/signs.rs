@@ -48,7 +48,7 @@ impl CheckState {
         is_known.then_some(&self.lost_backends)
     }
 
-    fn disqualifies(&self) -> bool {
+    pub(super) fn disqualifies(&self) -> bool {
         matches!(self.effect, Effect::Disqualify | Effect::Require)
     }
 

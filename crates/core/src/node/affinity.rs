@@ -220,7 +220,9 @@ fn describe_penalty(group: &Group, penalty: u8) -> String {
         format!("{name}, whose proxy has failed too often here")
     } else if let Some(check) = group.health.checks().iter().find(|k| k.is_unknown()) {
         format!("{name}, as check {} gives no result here: {}", check.name, check.found)
-    } else if penalty >= Rank::LAST_RESORT {
+    } else if group.readiness.is_chosen_last {
+        format!("{name}, for which this host is not ready")
+    } else if penalty >= Rank::LAST_RESORT || group.health.points() == 0 {
         format!("{name}, which has only just recovered here")
     } else {
         format!("{name}, which has a penalty of {penalty} for failing checks here")

@@ -530,7 +530,11 @@ impl Node {
             self.peer_health.mark_changed();
             touched = EVERY_GROUP;
         }
+        let has_news = self.peer_health.has_news();
         if self.peer_health.inform_groups(&mut self.host, now, &touched, out) {
+            touched = EVERY_GROUP;
+        }
+        if self.peer_health.review_readiness(&mut self.host, now, has_news) {
             touched = EVERY_GROUP;
         }
         if self.host.share_proxies(now, out) {
@@ -757,6 +761,12 @@ impl Node {
                 all.iter().map(|payload| Action::Send { to, entry: Entry::general(*payload) }),
             );
         }
+
+        let config = host.config();
+        for to in VoterIx::all().take(config.voters().count()).skip(config.nodes.len()) {
+            let answers = PeerHealth::report_for_witnesses(host, now).into_iter();
+            out.extend(answers.map(|payload| Action::Send { to, entry: Entry::general(payload) }));
+        }
     }
 
     fn update_affinity(&mut self, now: Instant, touched: &mut GroupRange, out: &mut Vec<Action>) {
@@ -806,11 +816,16 @@ impl Node {
         }
     }
 
-    /// Passes on what the monitor has found. A missing default route is also a flaw of this host.
+    /// Passes on what the monitor has found. The flaws among that also count against this host.
     fn publish(&mut self, now: Instant, notices: Vec<Notice>, out: &mut Vec<Action>) {
         let no_route = Fact::Fault { condition: Name::NoDefaultRoute.as_str() };
         let lacks_route = notices.iter().any(|notice| notice.is_about(no_route));
         for group in self.host.groups_mut(&EVERY_GROUP) {
+            let flawed = Fact::Flawed { group: &group.config.name };
+            let has_flaw = notices.iter().any(|notice| notice.is_about(flawed));
+            if std::mem::replace(&mut group.fitness.has_flaw, has_flaw) != has_flaw {
+                self.peer_health.mark_changed();
+            }
             group.fitness.lacks_route = lacks_route;
         }
         self.notices.publish(&self.host, now, notices, out);
@@ -994,6 +1009,7 @@ impl Node {
             out.push(Action::Heartbeat { to: from });
         }
         self.client_probe.session_started(&self.host, now, from, out);
+        self.peer_health.session_started(&self.host, now, from);
         for group in self.host.groups_mut(&EVERY_GROUP) {
             group.pair.set_intent_of(now, from, None);
             group.pair.repeat_intent();
@@ -1151,7 +1167,15 @@ impl Node {
         let (mut change, mut warning) = (None, None);
         let mut is_quiet = false;
         self.host.each_group(out, |group, out| {
-            let old_sign = group.health.get(&result.name).and_then(|check| check.sign);
+            let old = group.health.get(&result.name);
+            let old_sign = old.and_then(|check| check.sign);
+            let has_other_backends = |check: &CheckState| {
+                check.lost_backends != result.lost_backends
+                    || check.working_backends != result.working_backends
+            };
+            if old.is_some_and(has_other_backends) {
+                self.peer_health.mark_changed();
+            }
             change = group.checked(now, result, out).or(change.take());
 
             if let Some(check) = group.health.get(&result.name).filter(|k| k.sign != old_sign) {
@@ -1186,6 +1210,7 @@ impl Node {
                 self.loan.receive(from, &message);
                 self.notices.receive(&self.host, now, from, &message);
                 self.client_probe.receive(&self.host, now, from, &message);
+                self.peer_health.receive(&mut self.host, now, from, &message);
                 if self.hasten_heartbeat(now, &message) {
                     self.host.with_lease(out, |lease, out| lease.tick(now, out));
                 }
@@ -1194,7 +1219,10 @@ impl Node {
             Event::RecordSaved(number, is_saved) => {
                 lease.record_saved(now, (number, is_saved), out);
             }
-            Event::PeerUp(from) => lease.session_started(now, from, out),
+            Event::PeerUp(from) => {
+                lease.session_started(now, from, out);
+                self.peer_health.session_started(&self.host, now, from);
+            }
             Event::DuplicatePeer(from) => {
                 group_leases::on_duplicate_peer(&mut self.host, now, from, out);
             }

@@ -1,7 +1,7 @@
 //! The table of servers that HAProxy sends for `show stat`, in CSV (management.txt §9.1).
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A server in HAProxy's table.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,6 +69,12 @@ pub fn lost_backends(servers: &[Server]) -> Vec<String> {
         *is_lost.entry(&server.backend).or_insert(true) &= is_out;
     }
     is_lost.into_iter().filter(|(_, is_lost)| *is_lost).map(|(name, _)| name.clone()).collect()
+}
+
+/// The names of the backends in which a regular server has passed its check, in alphabetical order.
+pub fn working_backends(servers: &[Server]) -> BTreeSet<&str> {
+    let up = servers.iter().filter(|server| server.state == State::Up && !server.is_backup);
+    up.map(|server| server.backend.as_str()).collect()
 }
 
 /// The `type` of a backend's line, and of a server's.

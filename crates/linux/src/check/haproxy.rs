@@ -6,7 +6,10 @@ use std::path::PathBuf;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use vipd_core::health::progress::{Clues, Sign};
-use vipd_formats::wire::haproxy::{Server, State, has_backend, lost_backends, servers};
+use vipd_formats::wire::haproxy::{
+    Server, State, has_backend, lost_backends, servers, working_backends,
+};
+use vipd_formats::wire::peer::fact::BackendId;
 
 use crate::net::unix_sessions;
 use crate::system::reason::reason;
@@ -101,18 +104,23 @@ impl Haproxy {
 impl Kind for Haproxy {
     async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
         self.clues = Clues::default();
-        if let Some((name, _)) = self.backend.clone() {
-            let found = self.servers_of(&name, limit).await?;
-            return judge(&found, self.backend.as_ref());
+        let found = if let Some((name, _)) = self.backend.clone() {
+            self.servers_of(&name, limit).await?
+        } else {
+            let table = self.table(&format!("{ALL} {SERVERS}"), limit).await?;
+            servers(&table).map_err(|e| e.to_string())?
+        };
+
+        let result = judge(&found, self.backend.as_ref());
+        if matches!(result, Err(ProbeError::Unknown(_))) {
+            self.clues.sign = Some(Sign::NotCheckedYet);
+        } else if self.backend.is_none() {
+            self.clues.sign = sign(&found);
+            self.clues.lost_backends = lost_backends(&found);
+            self.clues.working_backends =
+                working_backends(&found).into_iter().map(BackendId::of).collect();
         }
-
-        let table = self.table(&format!("{ALL} {SERVERS}"), limit).await?;
-        let found = servers(&table).map_err(|e| e.to_string())?;
-        let seen = judge(&found, None)?;
-
-        self.clues.sign = sign(&found);
-        self.clues.lost_backends = lost_backends(&found);
-        Ok(seen)
+        result
     }
 
     fn clues(&self) -> Clues {

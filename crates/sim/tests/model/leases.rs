@@ -333,6 +333,7 @@ impl Scene {
                 | Action::Drain(..)
                 | Action::CountConnections(_)
                 | Action::AwaitClient(..)
+                | Action::FindClient(..)
                 | Action::RunAgents(_)
                 | Action::Bgp(..)
                 | Action::Routed(_)

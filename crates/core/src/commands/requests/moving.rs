@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use vipd_formats::config::Safety;
 
-use crate::monitoring::status::{DaemonState, GroupStatus, Name, Status};
+use crate::monitoring::status::{DaemonState, GroupStatus, Name, Ready, Status};
 
 const USE_STANDBY: &str =
     "To move the address, run `vipctl standby HOST` on the holder, and then `vipctl resume HOST`";
@@ -105,11 +105,21 @@ pub(super) fn priority(group: &GroupStatus, node: &str) -> Option<u8> {
     priority.map(|priority| priority.0)
 }
 
-/// The priority that a backup would have as the holder, whose flaws cost it nothing.
-fn as_holder(group: &GroupStatus, node: &str, priority: u8) -> u8 {
-    let mut flawed = group.candidates.iter().filter(|candidate| candidate.is_flawed());
-    let Some(backup) = flawed.find(|candidate| candidate.node == node) else { return priority };
-    if backup.me { group.priority.0 } else { priority.saturating_add(backup.penalty.unwrap_or(0)) }
+/// The priority that a backup would have as the holder. Only its failing checks would still cost it points.
+fn as_holder(status: &Status, group: &GroupStatus, node: &str, priority: u8) -> u8 {
+    let Some(backup) = group.candidates.iter().find(|candidate| candidate.node == node) else {
+        return priority;
+    };
+
+    let is_ready = status.readiness(group, backup).ready == Ready::Yes && !backup.is_flawed();
+    let has_failing_check = backup.checks.iter().any(|check| check.verdict == Some(false));
+    if is_ready && has_failing_check {
+        priority
+    } else if backup.me {
+        group.priority.0
+    } else {
+        priority.saturating_add(backup.penalty.unwrap_or(0))
+    }
 }
 
 /// Returns the holder of a group that can move to `node`. That is `node` if the group is there
@@ -150,7 +160,10 @@ pub fn check_move(status: &Status, group: &str, node: &str) -> Result<String, St
             "{node} is unhealthy (a check, its proxy or an address fails), or was until a moment ago, so \
              {group} would not stay there. `vipctl explain {group}` says what to repair"
         )),
-        Some(p) if preempt && current.is_some_and(|higher| higher > as_holder(found, node, p)) => {
+        Some(p)
+            if preempt
+                && current.is_some_and(|higher| higher > as_holder(status, found, node, p)) =>
+        {
             Err(format!(
                 "{holder} has a higher priority than {node} and preempt = true: it would take {group} \
              back at once. To keep it off {holder}, run `vipctl ban {group} {holder} --for 1h`"

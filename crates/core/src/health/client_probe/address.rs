@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use vipd_formats::types::{Instant, Mac};
 use vipd_formats::wire::client_probe::Answer;
 use vipd_formats::wire::peer::client_probe::{Finding, Reach};
+use vipd_formats::wire::peer::notice::Reply;
 
 use crate::addresses::links::arp::{ArpBudget, Ping, Subject, Unanswered};
 use crate::node::event::Action;
@@ -51,6 +52,8 @@ struct Questions {
     /// How many questions have followed an answer at once, to get that proof soon.
     hurried: u8,
     service: ServiceAnswer,
+    /// The best reply on the service's port.
+    reply: Option<Reply>,
     rounds: u32,
     /// How often further ports were tried.
     turn: usize,
@@ -153,6 +156,12 @@ impl WatchedAddress {
     /// Whether it has refused one that it must accept.
     pub(super) fn refuses(&self) -> bool {
         self.asked.service == ServiceAnswer::Refused
+    }
+
+    /// The best reply of this holder on the service's port; `None` while the first one is awaited.
+    pub(super) fn reply(&self) -> Option<Reply> {
+        let is_silent = self.asked.tcp.is_lost();
+        self.asked.reply.or(is_silent.then_some(Reply::Nothing))
     }
 
     /// Whether a holder has ever accepted on the service's port of this address.
@@ -279,6 +288,11 @@ impl WatchedAddress {
             Answer::Accepted(port) | Answer::Refused(port) => {
                 let is_service = target.ports.service() == Some(port);
                 let is_accepted = is_service && answer == Answer::Accepted(port);
+
+                if is_service {
+                    let reply = if is_accepted { Reply::Accepted } else { Reply::Refused };
+                    asked.reply = asked.reply.max(Some(reply));
+                }
 
                 let in_a_row = if asked.tcp.is_late() { 1 } else { asked.accepted + 1 };
                 proven.tcp = true;

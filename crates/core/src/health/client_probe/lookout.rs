@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use vipd_formats::types::{Family, IfIndex, Instant};
 use vipd_formats::wire::client_probe::Answer;
 use vipd_formats::wire::peer::client_probe::{Finding, Reach, Sighting};
+use vipd_formats::wire::peer::notice::Reply;
 
 use crate::addresses::links::arp::ArpBudget;
 use crate::node::event::Action;
@@ -84,6 +85,15 @@ impl Lookout {
             Finding::CutOff | Finding::NeverAnswered | Finding::Alone => HolderAnswer::Missing,
             Finding::Lost => HolderAnswer::Lost,
         }
+    }
+
+    /// The holder, and its best reply on the service's port of any address, once all have been tried.
+    pub(super) fn floating_reply(&self) -> Option<(u64, Reply)> {
+        let asked = self.sample.iter().filter_map(|(ip, _)| self.addresses.get(ip));
+        let best = asked.clone().filter_map(WatchedAddress::reply).max()?;
+
+        let is_complete = asked.clone().all(|address| address.reply().is_some());
+        (best == Reply::Accepted || is_complete).then_some((self.holder?, best))
     }
 
     /// Whether an answer of the holder is overdue or missing.

@@ -18,6 +18,7 @@
 //! | `reports` | what the other nodes find, and when they agree |
 //! | `reachability` | when this host is unfit, and when it may preempt |
 //! | `comparison` | whether the proxy's ports are open on all nodes alike |
+//! | `tenure` | whether anybody has reached this holder since its takeover |
 //! | `vacancy` | whether the address answers while no holder is known |
 //! | `status` | what operators see |
 
@@ -31,6 +32,7 @@ pub(crate) mod question;
 mod reachability;
 mod reports;
 mod status;
+mod tenure;
 mod vacancy;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,10 +42,12 @@ use std::time::Duration;
 use vipd_formats::config;
 use vipd_formats::types::{GroupId, IfIndex, Instant, VoterIx};
 use vipd_formats::wire::peer::client_probe::{Finding, Presence, ProbeReport, Reach, Sighting};
+use vipd_formats::wire::peer::notice::Reply;
 use vipd_formats::wire::peer::{Entry, Message, Payload, name_hash};
 
 use crate::addresses::kernel::Kernel;
 use crate::addresses::links::arp::ArpBudget;
+use crate::health::fitness::PortEvidence;
 use crate::health::peers::PeerHealth;
 use crate::health::standing::Standing;
 use crate::monitoring::holders::Holders;
@@ -60,6 +64,7 @@ use network::Network;
 use question::{INTERVAL, RETRY};
 use reachability::Reachability;
 use reports::Reports;
+use tenure::Tenure;
 use vacancy::Vacancy;
 
 /// How many addresses of a group are asked for in a round, at most.
@@ -83,6 +88,7 @@ struct GroupProbe {
     lookout: Lookout,
     reachability: Reachability,
     comparison: Comparison,
+    tenure: Tenure,
     vacancy: Vacancy,
     /// The interfaces of its addresses.
     interfaces: BTreeSet<IfIndex>,
@@ -176,6 +182,9 @@ impl ClientProbe {
                 self.groups.entry(id).and_modify(|probe| probe.reachability.record_client(address));
                 self.has_news = true;
             }
+            ProbeEvent::MayHaveClient(id) => {
+                self.groups.entry(id).and_modify(|probe| probe.tenure.record_client());
+            }
             ProbeEvent::Ports(ports) => {
                 self.groups.values_mut().for_each(|group| group.lookout.set_listening(&ports));
             }
@@ -210,6 +219,7 @@ impl ClientProbe {
                 lookout: Lookout::new(name_hash(&config.name), port),
                 reachability: Reachability::default(),
                 comparison: Comparison::default(),
+                tenure: Tenure::default(),
                 vacancy: Vacancy::default(),
                 interfaces: BTreeSet::new(),
                 round_at: None,
@@ -243,6 +253,9 @@ impl ClientProbe {
     ) {
         if let Some(node) = host.config().nodes.get(to.index()).filter(|_| self.started.is_some()) {
             self.reports.session_started(now, &node.name);
+            for probe in self.groups.values_mut() {
+                probe.comparison.forget(name_hash(&node.name));
+            }
             self.has_news = true;
             out.extend(self.presences.iter().map(|one| send(to, ProbeReport::Presence(*one))));
         }
@@ -336,6 +349,7 @@ impl ClientProbe {
             self.begin_round(host, kernel, now);
             self.compare_ports(host, health, now, out);
             self.review_refusals(host, health, now);
+            self.review_tenures(host, health, now, out);
         }
         let footings = self.ask_machines((host, kernel), now, is_round, arp, out);
         if is_round {
@@ -572,12 +586,16 @@ impl ClientProbe {
                 let port = probe.lookout.port();
                 situation.is_port_closed_elsewhere =
                     port.is_some_and(|port| probe.comparison.is_closed_elsewhere(port));
+                situation.replies_at_own_address =
+                    port.and_then(|port| probe.comparison.reply(me, port)) > Some(Reply::Nothing);
 
                 let mut limits = probe.reachability.update(now, (group, port), &all, &situation);
                 if let Some(address) = probe.reachability.take_watch(now).zip(port) {
                     out.push(Action::AwaitClient(*id, address.into()));
                 }
-                if probe.comparison.confirmed(now).any(|((node, _), _)| *node == me) {
+                limits.lacks_listener = probe.lacks_listener(host, now, group);
+                limits.ports = probe.comparison.own_evidence();
+                if limits.ports == PortEvidence::Closed {
                     limits.flaw = limits.flaw.or(Some(Standing::PortClosed));
                 }
                 limits

@@ -44,6 +44,8 @@ pub(super) struct Situation<'a> {
     pub(super) patience: Duration,
     /// The service's port has fallen silent on all other nodes.
     pub(super) is_port_closed_elsewhere: bool,
+    /// It replies to them at the own address of this host.
+    pub(super) replies_at_own_address: bool,
 }
 
 /// The backups agreed that this host did not answer.
@@ -77,6 +79,8 @@ pub(super) struct Reachability {
     last_fault: Option<(Instant, u32)>,
     /// Nothing has shown that the last fault is repaired.
     is_in_doubt: bool,
+    /// The own address of this host has replied throughout that fault.
+    is_of_address_only: bool,
     /// The last fault was one of the whole link, so its repair can be seen.
     was_isolated: bool,
     isolated_since: Option<Instant>,
@@ -162,6 +166,8 @@ impl Reachability {
 
         let pause = self.pause();
         if let Some(fault) = &mut self.fault {
+            self.is_of_address_only &= situation.replies_at_own_address;
+
             // While the next holder does not answer either, all hosts may share the cause. Then each
             // is tried only once.
             let is_silent = sightings.iter().any(|seen| seen.sighting.finding.is_silent());
@@ -177,6 +183,8 @@ impl Reachability {
             flaw: if is_port_gone { Some(Standing::PortGone) } else { None },
             fault: self.fault.as_ref().map(|fault| &fault.found).or(self.cut_off.as_ref()).cloned(),
             hold: if self.is_in_doubt { Some(Hold::InDoubt) } else { unheard },
+            has_failed_address: self.is_in_doubt && self.is_of_address_only,
+            ..ClientLimits::default()
         }
     }
 
@@ -244,17 +252,31 @@ impl Reachability {
             return;
         }
 
-        let relapse = self.last_fault.filter(|(at, _)| now < *at + FORGOTTEN);
-        self.last_fault = Some((now, relapse.map_or(0, |(_, relapses)| relapses + 1)));
-
         let judges: Vec<_> = judges.map(|seen| seen.node).collect();
         let why = message::client_fault(loss, port, &judges);
         let standing =
             if loss.reach == Reach::Ip { Standing::PortUnanswered } else { Standing::CutOff };
         let found =
             ClientFault { why, standing, down_since: since.before(PATIENCE + INTERVAL / 2) };
-        self.fault = Some(Fault { found, reach: loss.reach, ends_at: now + self.pause() });
+        self.begin_fault(now, found, loss.reach);
+    }
+
+    /// Nobody has reached the service's port since this host took the group.
+    pub(super) fn give_way(&mut self, now: Instant, port: u16, since: Instant) {
+        if self.fault.is_none() {
+            let why = message::never_reached(port);
+            let found = ClientFault { why, standing: Standing::PortUnanswered, down_since: since };
+            self.begin_fault(now, found, Reach::Ip);
+        }
+    }
+
+    fn begin_fault(&mut self, now: Instant, found: ClientFault, reach: Reach) {
+        let relapse = self.last_fault.filter(|(at, _)| now < *at + FORGOTTEN);
+        self.last_fault = Some((now, relapse.map_or(0, |(_, relapses)| relapses + 1)));
+
+        self.fault = Some(Fault { found, reach, ends_at: now + self.pause() });
         self.is_in_doubt = true;
+        self.is_of_address_only = true;
         self.was_isolated = false;
     }
 

@@ -3,13 +3,14 @@
 
 mod comparison;
 mod own;
+mod readiness;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use vipd_formats::config::Config;
+use vipd_formats::config::{Config, Probe};
 use vipd_formats::types::{Instant, Named as _, VoterIx};
-use vipd_formats::wire::peer::fact::Fact;
+use vipd_formats::wire::peer::fact::{BackendId, Fact};
 use vipd_formats::wire::peer::health::{CheckHealth, ProxyHealth, ProxyState};
 use vipd_formats::wire::peer::{Message, Payload, name_hash};
 
@@ -44,6 +45,8 @@ pub(crate) struct PeerHealth {
     is_settled: bool,
     /// Reports have arrived or may have expired since the groups were told of them.
     has_news: bool,
+    /// When the readiness of this host was last reviewed.
+    reviewed_at: Instant,
 }
 
 /// The last entries of a node, with the time of receipt.
@@ -53,6 +56,8 @@ struct NodeHealth {
     proxies: BTreeMap<u64, (Instant, ProxyHealth)>,
     /// By the hash of a check's name, or the number of a fact.
     results: BTreeMap<u64, (Instant, CheckHealth)>,
+    /// When its present run of vipd began to talk with this one.
+    session_since: Option<Instant>,
 }
 
 /// What a node says about a check or a fact.
@@ -84,6 +89,8 @@ impl PeerHealth {
                 Fact::LostBackends { check },
             ]);
         }
+
+        facts.extend(facts_of_readiness(config));
 
         Self {
             nodes: config.nodes.iter().map(|_| NodeHealth::default()).collect(),
@@ -190,11 +197,14 @@ impl PeerHealth {
         self.sent_at = sent_at;
         self.is_settled = is_settled;
 
-        // A move that follows must know where the proxies run.
+        // A move that follows must know where the proxies run, and who is ready.
+        let kept: BTreeSet<_> =
+            facts_of_readiness(host.config()).into_iter().map(Fact::id).collect();
         for (node, mut report) in old.nodes.iter().zip(reports) {
             if let Some(ix) = host.node_ix(Some(&node.name)) {
                 report.proxies.retain(|group, _| self.groups.contains(group));
-                self.nodes[ix.index()].proxies = report.proxies;
+                report.results.retain(|id, _| kept.contains(id));
+                self.nodes[ix.index()] = report;
             }
         }
     }
@@ -233,6 +243,11 @@ impl PeerHealth {
         Some(own::entries(host, gate, now))
     }
 
+    /// The part of that report which a witness needs for its status.
+    pub(crate) fn report_for_witnesses(host: &Host, now: Instant) -> Vec<Payload> {
+        own::answers(host, now)
+    }
+
     /// Stores the health that another node has sent.
     pub(crate) fn receive(
         &mut self,
@@ -263,6 +278,16 @@ impl PeerHealth {
     pub(crate) fn has_news(&self) -> bool {
         self.has_news
     }
+}
+
+fn facts_of_readiness(config: &Config) -> Vec<Fact<'_>> {
+    let mut facts: Vec<_> =
+        config.groups.iter().map(|group| Fact::Ready { group: &group.name }).collect();
+    for check in config.checks.iter().filter(|check| matches!(check.what, Probe::Haproxy { .. })) {
+        let parts = 0..BackendId::MAX_PARTS;
+        facts.extend(parts.map(|part| Fact::WorkingBackends { check: &check.name, part }));
+    }
+    facts
 }
 
 /// The other nodes whose last report still holds. A lease notices a loss before the report expires.

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use vipd_formats::types::{Instant, Named as _};
 use vipd_formats::wire::peer::decisions::Text;
-use vipd_formats::wire::peer::fact::Fact;
+use vipd_formats::wire::peer::fact::{BackendId, Fact};
 use vipd_formats::wire::peer::health::{CheckHealth, ProxyHealth};
 use vipd_formats::wire::peer::{Payload, name_hash};
 
 use crate::health::check::CheckState;
 use crate::health::progress::Sign;
+use crate::health::readiness::Answer;
 use crate::lease::groups::gate_state::GateState;
 use crate::lease::groups::obstacle::own_obstacle;
 use crate::node::group::{Group, why};
@@ -25,9 +26,12 @@ const MIN_TROUBLE_TIME: Duration = Duration::from_secs(2);
 pub(super) fn entries(host: &Host, gate: &GateState, now: Instant) -> Vec<Payload> {
     let groups = || host.groups().values().filter(|group| !group.is_retired());
 
+    // These come first: a report without them is that of an older release.
+    let mut all = answers(host, now);
+
     let mut proxies: Vec<_> = groups().filter_map(|group| proxy_health(now, group)).collect();
     proxies.sort_by_key(|proxy| Reverse(proxy.count));
-    let mut all: Vec<_> = proxies.into_iter().take(MAX_ENTRIES).map(Payload::ProxyHealth).collect();
+    all.extend(proxies.into_iter().take(MAX_ENTRIES).map(Payload::ProxyHealth));
 
     let mut troubles: Vec<_> =
         groups().map(|group| (group, trouble(host, gate, now, group))).collect();
@@ -56,9 +60,42 @@ pub(super) fn entries(host: &Host, gate: &GateState, now: Instant) -> Vec<Payloa
     let checks: BTreeMap<_, _> = views.map(|k| ((k.verdict == Some(true), &k.name), k)).collect();
     all.extend(checks.values().take(MAX_ENTRIES).map(|check| check_entry(now, check)));
     all.extend(checks.values().flat_map(|check| sign_entries(now, check)).take(MAX_ENTRIES));
+    all.extend(checks.values().flat_map(|check| backend_entries(check)).take(MAX_ENTRIES));
 
     all.extend(groups().filter_map(|group| conflict_entry(host, now, group)).take(MAX_ENTRIES));
     all
+}
+
+/// Whether this node could take over each group. If not all fit, a yes is left out first, and of those the
+/// oldest: the others keep an earlier answer until it expires.
+pub(super) fn answers(host: &Host, now: Instant) -> Vec<Payload> {
+    let groups = host.groups().values();
+    let mut groups: Vec<_> =
+        groups.filter(|group| group.pair.has_peers() && !group.is_retired()).collect();
+    groups.sort_by_key(|group| {
+        (*group.readiness.answer() == Answer::Yes, Reverse(group.readiness.since()))
+    });
+
+    let entry = |group: &Group| {
+        let (verdict, text) = group.readiness.answer().write();
+        Fact::Ready { group: &group.config.name }.entry(
+            verdict,
+            now.since(group.readiness.since()),
+            &text,
+        )
+    };
+    groups.into_iter().take(MAX_ENTRIES).map(entry).collect()
+}
+
+fn backend_entries(state: &CheckState) -> Vec<Payload> {
+    if !state.counts_servers() {
+        return Vec::new();
+    }
+
+    let entry = |(part, text): (usize, &String)| {
+        Fact::WorkingBackends { check: &state.name, part }.entry(Some(true), Duration::ZERO, text)
+    };
+    BackendId::write(&state.working_backends).iter().enumerate().map(entry).collect()
 }
 
 fn proxy_health(now: Instant, group: &Group) -> Option<ProxyHealth> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use vipd_formats::config::{Check, Config, Probe, Product, SHORTEST_HANG};
 use vipd_formats::types::Family;
+use vipd_formats::wire::peer::fact::BackendId;
 
 use super::Times;
 
@@ -30,6 +31,8 @@ pub enum Sign {
     ServerUp,
     /// All that it checks are down, and it has others.
     OnlyUnchecked,
+    /// HAProxy has just started or reloaded, and has servers that it has not checked yet.
+    NotCheckedYet,
     /// The database whose role the check asks for refuses clients.
     DatabaseRefuses,
 }
@@ -60,6 +63,8 @@ pub struct Clues {
     pub grace: Option<Grace>,
     /// The backends of HAProxy that have no server up.
     pub lost_backends: Vec<String>,
+    /// Those in which a server has passed its check.
+    pub working_backends: Vec<BackendId>,
 }
 
 /// What a check needs to know from the rest of the file, to look at its proxy.

@@ -102,11 +102,10 @@ fn of_host(poll: &Poll<'_>, host: &Host) -> Vec<Concern> {
         HostState::Silent | HostState::Refused | HostState::Off | HostState::Booting => {
             of_lost_host(&host.name).map(|subject| concern(subject, Urgency::Failover)).into()
         }
-        HostState::Unfit | HostState::Recovering => {
-            vec![concern(host.name.clone(), Urgency::Failover)]
-        }
+        HostState::Unfit => vec![concern(host.name.clone(), Urgency::Failover)],
         HostState::Serves
         | HostState::Ready
+        | HostState::Recovering
         | HostState::Votes
         | HostState::Standby
         | HostState::Banned

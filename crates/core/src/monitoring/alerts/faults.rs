@@ -14,12 +14,27 @@ pub(super) fn notices(status: &Status) -> Vec<Notice> {
     let mut all = Vec::new();
     let own =
         status.conditions.iter().filter(|c| c.about.is_none() && c.severity >= Severity::Warn);
-    for fault in own.filter(|condition| condition.name.is_shared()) {
+    let shared: Vec<_> = own.filter(|condition| condition.name.is_shared()).collect();
+    for fault in &shared {
         let first_sentence = fault.text.split(". ").next().unwrap_or_default();
         all.push(Notice {
             detail: first_sentence.to_owned(),
             ..Notice::new(Fact::Fault { condition: fault.name.as_str() }, fault.since)
         });
+
+        let concerns_all =
+            shared.iter().any(|same| same.name == fault.name && same.groups.is_empty());
+        for group in fault.groups.iter().filter(|_| !concerns_all) {
+            all.push(Notice::new(
+                Fact::FaultOfGroup { condition: fault.name.as_str(), group },
+                fault.since,
+            ));
+        }
+    }
+
+    for group in &status.groups {
+        let flaw = status.flaw(group, &status.node);
+        all.extend(flaw.map(|_| Notice::new(Fact::Flawed { group: &group.name }, Instant::BOOT)));
     }
 
     // Only a backup can compare the addresses, because it sends no adverts itself.
@@ -48,7 +63,14 @@ pub(super) fn add_those_of_peers(status: &mut Status) {
             status.notices.about(Fact::Fault { condition: name.as_str() })
         {
             let fact = Monitoring::OfPeer { node, name: name.clone(), what: detail, effect };
-            status.conditions.push(Condition::new(*since, fact));
+
+            let is_named = |group: &String| {
+                let named = Fact::FaultOfGroup { condition: name.as_str(), group };
+                status.notices.about(named).any(|(by, _)| by == node)
+            };
+            let groups: Vec<_> =
+                status.groups.iter().map(|group| group.name.clone()).filter(is_named).collect();
+            status.conditions.push(Condition::new(*since, fact).for_groups(&groups));
         }
     }
 

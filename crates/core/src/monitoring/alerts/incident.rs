@@ -219,7 +219,10 @@ impl Incident {
         let counts =
             |concern: &Concern| !concern.urgency.needs_own_alert() || self.was_told(concern);
         let has_concern = self.concerns.iter().any(|(concern, _)| counts(concern));
-        if has_concern || poll.group.state == State::NotServed {
+        // No node would follow the all-clear of a witness with another one when a missing host is back.
+        let misses_host = poll.details.role == Role::VotesOnly
+            && poll.summary.hosts.iter().any(|host| host.state.is_gone());
+        if has_concern || misses_host || poll.group.state == State::NotServed {
             self.calm_since = None;
         } else {
             self.calm_since.get_or_insert(poll.now);

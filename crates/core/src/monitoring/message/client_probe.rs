@@ -221,6 +221,11 @@ pub(crate) fn client_fault(loss: Sighting, port: Option<u16>, judges: &[&str]) -
     format!("{address} did not answer {}: {}", judges.join(" and "), missing(address, reach, port))
 }
 
+/// Why a holder that has never been reached counts itself as unfit.
+pub(crate) fn never_reached(port: u16) -> String {
+    format!("neither a client nor a backup has reached TCP port {port} since the takeover")
+}
+
 /// Why a backup counts itself as unfit.
 pub(crate) fn cut_off(interface: &str) -> String {
     format!("no other machine answers on {interface}, the clients' network")

@@ -20,12 +20,15 @@ mod name;
 mod network;
 mod pair;
 mod reach;
+mod readiness;
 pub mod row;
 mod stored;
 mod voting;
 pub(crate) mod words;
 
-pub(crate) use client_probe::{Outcome, Probe, client_fault, cut_off, no_sighting, sighting};
+pub(crate) use client_probe::{
+    Outcome, Probe, client_fault, cut_off, never_reached, no_sighting, sighting,
+};
 pub use daemon::{Applied, Clients, Disk, File, Hook, Host, Port, Power, hook_call};
 pub use drain::DrainSkipped;
 pub(crate) use drain::{Drain, drain_obstacle, drain_refusal};
@@ -38,6 +41,7 @@ pub use name::Name;
 pub(crate) use network::{Address, Advert, Dropped, Neighbour, Route};
 pub(crate) use pair::Pair;
 pub(crate) use reach::{Bgp, Cloud};
+pub(crate) use readiness::{Unready, awaited, why_not_ready};
 pub use stored::{Purpose, Stored, Unused};
 pub(crate) use voting::{Gate, Majority, NoMajority, OldSafety, Silent, Unheard, Unserved, Voter};
 
@@ -143,7 +147,13 @@ impl Condition {
         let text = words.text();
         let Words { name, severity, about, subject, .. } = words;
         debug_assert!(name.row().is_some(), "the condition {name} has no row in `name.rs`");
-        Self { name, severity, text, since, about, subject }
+        Self { name, severity, text, since, about, subject, groups: Vec::new() }
+    }
+
+    /// The same condition of the whole host, for only these groups. Without any, it concerns all.
+    #[must_use]
+    pub fn for_groups(self, groups: &[String]) -> Self {
+        Self { groups: groups.to_vec(), ..self }
     }
 }
 

@@ -74,16 +74,16 @@ pub enum Clients {
 pub enum Takeover {
     /// The condition does not keep it from that.
     Able,
-    /// It cannot, or only as the last choice. Its rank or its silence already tells the others.
+    /// It cannot, or only as the last choice. Its own answer, its rank or its silence tells the others.
     Unable,
-    /// It can, but some clients would not be served.
+    /// It is not ready, because some clients would not be served.
     Flawed,
-    /// It can, but the service might not start.
+    /// It is not ready, because the service might not start.
     NoService,
-    /// It can, but the hosts do not agree on the addresses, so no backup counts.
+    /// No backup is ready, because the hosts do not agree on the addresses.
     OtherAddresses,
-    /// As an error, it means that this host gets no votes.
-    NoVotes,
+    /// The host that it names does not hear this one. As an error, it means that this host gets no votes.
+    Unheard,
     /// It can now, but vipd would not be back after a reboot.
     UntilReboot,
 }

@@ -2,7 +2,6 @@
 //! values and comparisons as the decisions themselves.
 
 use std::cmp::Reverse;
-use std::time::Duration;
 
 use vipd_formats::config::Safety;
 use vipd_formats::types::{Instant, VoterIx, Voters};
@@ -39,9 +38,6 @@ struct NodeState {
     checks: Vec<NodeCheck>,
 }
 
-/// Checks that have passed again on two hosts within this time are taken to have failed for one reason.
-const SHARED_RECOVERY: Duration = Duration::from_secs(20);
-
 impl View<'_> {
     /// The state of each node for a group, in the order of the file, and a sentence about what
     /// would happen if the holder failed now.
@@ -75,6 +71,12 @@ impl View<'_> {
                     && !self.lacks_role(now, group, state.node)
                     && self.is_ready_backup(now, group, state.node),
                 awaits_role: self.awaits_role(now, group, state.node),
+                readiness: Some(self.readiness(
+                    now,
+                    group,
+                    state.node,
+                    self.is_able(now, group, state) != Some(false),
+                )),
                 priority: state.rank.map(Rank::effective),
                 penalty: state.rank.and_then(Rank::check_penalty),
                 failures: failures.map_or(0, |(count, ..)| *count),
@@ -117,30 +119,11 @@ impl View<'_> {
         }
         let lease = self.host.lease().filter(|_| group.is_leased());
         let holder = self.host.node_ix(self.host.active_node(now, group).as_deref());
-        // Every host must get the same answer, so this node counts itself as the others count it.
         let able = |node: VoterIx| {
             let state = self.state(now, group, node);
-            match (lease, state.rank) {
-                (Some(lease), _)
-                    if !state.holds && !lease.hears_majority_without(now, node, holder) =>
-                {
-                    Some(false)
-                }
-                _ if self.awaits_role(now, group, node) => Some(true),
-                (_, Some(rank)) if state.holds || !rank.is_unfit() => Some(true),
-                (_, Some(_)) => Some(
-                    holder
-                        .is_some_and(|holder| self.has_recovered_with(now, group, &state, holder)),
-                ),
-                (Some(_), None) => Some(state.holds),
-                (None, None) if node == self.host.me() => Some(state.holds),
-                // A Backup in plain VRRP sends nothing, unless the nodes have a channel.
-                (None, None) if self.host.config().has_channel() => Some(
-                    self.is_ready_backup(now, group, node)
-                        && self.is_able_by_state(now, group, node),
-                ),
-                (None, None) => self.answers(node),
-            }
+            let lacks_votes =
+                lease.is_some_and(|lease| !lease.hears_majority_without(now, node, holder));
+            if lacks_votes && !state.holds { Some(false) } else { self.is_able(now, group, &state) }
         };
         let able: Option<Vec<bool>> =
             VoterIx::all().take(self.host.config().nodes.len()).map(able).collect();
@@ -154,24 +137,35 @@ impl View<'_> {
         Some(votes.map_or(spare, |votes| votes.min(spare)))
     }
 
-    /// Whether a backup counts as unfit only for a failure that has just ended on the holder, too.
-    fn has_recovered_with(
-        &self,
-        now: Instant,
-        group: &Group,
-        backup: &NodeState,
-        holder: VoterIx,
-    ) -> bool {
-        let recovered_at = |state: &NodeState| {
-            let all_pass = state.checks.iter().all(|check| check.verdict == Some(true));
-            let last = state.checks.iter().map(|check| check.since).max()?;
-            (all_pass && now < last + SHARED_RECOVERY).then_some(last)
-        };
-        self.standing(now, group, backup.node) == Some(Standing::Sound)
+    /// Whether the rank of a node lets it serve the group; `None` if that is not known. Every host must get
+    /// the same answer, so this node counts itself as the others count it.
+    fn is_able(&self, now: Instant, group: &Group, state: &NodeState) -> Option<bool> {
+        let node = state.node;
+        if state.holds || self.awaits_role(now, group, node) {
+            return Some(true);
+        }
+        if let Some(rank) = state.rank {
+            return Some(!rank.is_unfit() || self.is_only_recovering(now, group, state));
+        }
+
+        if group.is_leased() || node == self.host.me() {
+            Some(false)
+        } else if self.host.config().has_channel() {
+            Some(self.is_ready_backup(now, group, node) && self.is_able_by_state(now, group, node))
+        } else {
+            // A Backup in plain VRRP sends nothing.
+            self.answers(node)
+        }
+    }
+
+    /// Whether a backup has the rank of an unfit host only because of its recovery delay. That is so
+    /// without a key, and with a release before 0.7.0.
+    fn is_only_recovering(&self, now: Instant, group: &Group, backup: &NodeState) -> bool {
+        let passes = |check: &NodeCheck| check.verdict == Some(true);
+        self.answer(now, group, backup.node).is_none()
+            && self.standing(now, group, backup.node) == Some(Standing::Sound)
             && !group.affinity.has_partners()
-            && recovered_at(backup).is_some()
-            && recovered_at(&self.state(now, group, holder)).is_some()
-            && self.host.started() + SHARED_RECOVERY < now
+            && backup.checks.iter().all(passes)
     }
 
     /// Whether the database server of a node has said that it lacks the role that the group follows.
@@ -317,6 +311,10 @@ impl View<'_> {
         }
         state.rank = state.rank.filter(|_| !is_barred);
         state.against.extend(self.standing(now, group, node).and_then(flaw).map(str::to_owned));
+        if state.against.is_empty() && !state.holds {
+            let why = self.readiness(now, group, node, true).why;
+            state.against.extend(Some(why).filter(|why| !why.is_empty()));
+        }
         let proxy = group.proxy.as_ref().zip(self.proxy_state(now, group, node));
         state.against.extend(proxy.and_then(|(p, state)| missing_proxy(&p.config, state)));
         if let Some((conflicts, names)) =
@@ -497,7 +495,7 @@ fn own(now: Instant, group: &Group, state: &mut NodeState) {
     if group.fitness.flap_damping.recovers_at().is_some() && !group.is_active() {
         state
             .against
-            .push("it has only just recovered, and must stay healthy for a moment".to_owned());
+            .push("it has only just recovered, and does not preempt for a moment".to_owned());
     }
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod explain;
 pub mod lease_status;
 mod pair_status;
 mod peers;
+mod readiness;
 pub(crate) mod snapshot;
 pub(crate) mod unserved;
 pub(crate) mod witness;

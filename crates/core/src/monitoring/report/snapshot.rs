@@ -60,7 +60,7 @@ impl View<'_> {
     /// The current state of this node.
     pub(crate) fn status(&self, now: Instant) -> Status {
         if let Some(view) = self.lease_view().filter(|_| self.host.is_witness()) {
-            let mut status = witness::witness_status(self.host, now, view);
+            let mut status = witness::witness_status(self.host, self.peer_health, now, view);
             status.conditions.extend(self.loan.conditions(self.host, now));
             return status;
         }
@@ -251,6 +251,7 @@ impl View<'_> {
         all.extend(self.peer_conditions(now, group));
         all.extend(self.holder_condition(now, group));
         all.extend(self.lost_backends(now, group));
+        all.extend(self.unready_backups(now, group));
         all.extend(
             group.pair.peers().iter().filter_map(|peer| self.pair_condition(now, group, peer)),
         );

@@ -4,14 +4,20 @@
 use vipd_formats::config;
 use vipd_formats::types::{FilePlace, Instant, Priority, VoterIx};
 
+use crate::health::peers::PeerHealth;
 use crate::monitoring::status::{
-    AddressStatus, CandidateStatus, GroupStatus, LeaseStatus, Role, Status, VoteStatus,
+    AddressStatus, CandidateStatus, GroupStatus, LeaseStatus, Readiness, Role, Status, VoteStatus,
 };
 use crate::node::host::Host;
 
 use super::lease_status::LeaseView;
 
-pub(crate) fn witness_status(host: &Host, now: Instant, view: LeaseView<'_>) -> Status {
+pub(crate) fn witness_status(
+    host: &Host,
+    health: &PeerHealth,
+    now: Instant,
+    view: LeaseView<'_>,
+) -> Status {
     let leased = FilePlace::all().zip(&host.config().groups).filter(|(_, g)| g.safety.is_leased());
     Status {
         cluster: host.config().cluster.clone(),
@@ -20,13 +26,27 @@ pub(crate) fn witness_status(host: &Host, now: Instant, view: LeaseView<'_>) -> 
         started: host.started(),
         groups: leased
             .map(|(place, g)| {
-                let group = voted_group(host, g, view.group(now, place, None));
+                let mut group = voted_group(host, g, view.group(now, place, None));
+                add_readiness(health, now, view, &mut group);
                 GroupStatus { may_fail: may_fail(now, view, &group.candidates), ..group }
             })
             .collect(),
         conditions: view.conditions(now, host.started()),
         voting: Some(view.voting(now)),
         ..Status::default()
+    }
+}
+
+/// The nodes also send a witness their answers. It takes no decisions of operators, but a node that one
+/// keeps from serving sends no priority.
+fn add_readiness(health: &PeerHealth, now: Instant, view: LeaseView<'_>, group: &mut GroupStatus) {
+    for (voter, node) in VoterIx::all().zip(&mut group.candidates) {
+        let is_able = node.priority > Some(Priority::LEAST) || node.awaits_role;
+        let is_compared = is_able && group.active.is_some() && view.lease.is_alive(now, voter);
+
+        let answer = health.answer(now, voter, &group.name).filter(|_| is_compared);
+        let answer = answer.map(|(answer, _)| answer);
+        node.readiness = Some(Readiness::of_backup(&node.node, is_able, answer.as_ref()));
     }
 }
 

@@ -7,6 +7,7 @@ use vipd_formats::wire::peer::health::ProxyState;
 
 use crate::health::standing::Standing;
 
+use super::Readiness;
 use super::renamed::Penalty;
 
 /// How a node ranks as a candidate for a group, as seen by this node.
@@ -29,6 +30,9 @@ pub struct CandidateStatus {
     /// Whether it is healthy, and takes over as soon as its database server gets the required role.
     #[serde(default)]
     pub awaits_role: bool,
+    /// Whether it could take over now, by its own answer. A holder says what it would be as a backup.
+    #[serde(default)]
+    pub readiness: Option<Readiness>,
     /// The effective priority; `None` if the node cannot take the group, or its priority is
     /// unknown.
     pub priority: Option<Priority>,

@@ -7,6 +7,7 @@
 pub(crate) mod candidates;
 pub mod faults;
 pub mod moves;
+mod readiness;
 pub(crate) mod reason;
 pub(crate) mod renamed;
 
@@ -17,7 +18,6 @@ use vipd_formats::config::{EffectKind, Safety};
 use vipd_formats::types::{Family, Instant, Priority, Version, VoterIx, VrId};
 use vipd_formats::wire::peer::KeyId;
 
-use super::message::row::Takeover;
 use super::status::moves::Move;
 use super::status::renamed::{Candidates, Epoch};
 use crate::node::event::decisions::Topic;
@@ -31,6 +31,7 @@ pub use super::status::candidates::{CandidateStatus, DaemonState, NodeCheck, Pai
 pub use super::message::Name;
 pub use crate::health::standing::Standing;
 pub use crate::node::event::fencing::FenceState;
+pub use readiness::{Readiness, Ready};
 pub use vipd_formats::reported::Reported;
 pub use vipd_formats::wire::peer::health::ProxyState;
 pub use vipd_formats::wire::peer::moved::Cause;
@@ -882,14 +883,15 @@ pub struct Condition {
     /// The check or the hook concerned, if any.
     #[serde(skip)]
     pub subject: Option<String>,
+    /// The only groups that a condition of the whole node concerns; missing if it concerns all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
 }
 
 impl Condition {
-    /// Whether its host would not serve after a takeover, or would not be back after a reboot.
-    pub(crate) fn is_obstacle(&self) -> bool {
-        let takeover = self.name.meaning().takeover;
-        matches!(takeover, Takeover::NoService | Takeover::UntilReboot)
-            && self.severity >= Severity::Warn
+    /// Whether it is not limited to other groups than this one.
+    pub(crate) fn concerns(&self, group: &str) -> bool {
+        self.groups.is_empty() || self.groups.iter().any(|name| name == group)
     }
 
     /// Whether it is about the holder of `group`. One that names no host is about this one.

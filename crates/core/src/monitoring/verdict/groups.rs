@@ -8,12 +8,12 @@ use vipd_formats::types::Priority;
 use crate::monitoring::message::row::{About, Clients, Takeover};
 use crate::monitoring::status::moves::Move;
 use crate::monitoring::status::{
-    AddressState, CandidateStatus, Cause, Condition, GroupStatus, Name, Reported, Role, Severity,
-    Standing, Status,
+    AddressState, Cause, Condition, GroupStatus, Name, Ready, Reported, Role, Severity, Standing,
+    Status,
 };
 
 use super::hosts::{is_overdue, refuses_clients};
-use super::{Group, Now, State};
+use super::{Backup, Group, Now, State};
 
 /// After a start or a new file, the hosts have heard all of each other within this time.
 const SETTLING_TIME: Duration = Duration::from_secs(10);
@@ -59,26 +59,30 @@ fn unanswered(group: &GroupStatus, broken: bool) -> Vec<String> {
     silent.map(|probe| probe.node.clone()).collect()
 }
 
-/// How many backups would serve all clients, if any other one would not.
-fn sound_backups(status: &Status, group: &GroupStatus) -> Option<usize> {
-    let conditions = || status.conditions.iter().chain(&group.conditions);
-    let has_other_addresses = |c: &Condition| {
-        c.name.meaning().takeover == Takeover::OtherAddresses && c.severity >= Severity::Warn
-    };
-    if conditions().any(has_other_addresses) {
-        return Some(0);
-    }
+fn backups(status: &Status, group: &GroupStatus) -> Vec<Backup> {
+    let others = group.candidates.iter().filter(|node| !node.holds);
+    others
+        .map(|node| Backup { host: node.node.clone(), readiness: status.readiness(group, node) })
+        .collect()
+}
 
-    let is_flawed = |backup: &CandidateStatus| {
-        conditions()
-            .any(|c| c.name.is_flaw() && *c.about.as_ref().unwrap_or(&status.node) == backup.node)
+/// The condition that would keep a host from being back after a reboot, or the holder or its successor from
+/// serving after a takeover.
+fn obstacle(status: &Status, group: &GroupStatus) -> Option<Condition> {
+    let is_passed_over = |host: &str| {
+        let mut involved = group.candidates.iter().filter(|node| node.holds || node.next);
+        group.candidates.iter().any(|node| node.next) && involved.all(|node| node.node != host)
     };
-    let is_able = |backup: &CandidateStatus| {
-        backup.priority > Some(Priority::LEAST) || backup.is_ready_backup || backup.awaits_role
+    let is_obstacle = |condition: &&Condition| {
+        let host = condition.about.as_ref().unwrap_or(&status.node);
+        let takeover = condition.name.meaning().takeover;
+        takeover == Takeover::UntilReboot
+            || (takeover == Takeover::NoService && !is_passed_over(host))
     };
-    let backups = || group.candidates.iter().filter(|node| !node.holds);
-    let sound = backups().filter(|backup| is_able(backup) && !is_flawed(backup)).count();
-    backups().any(is_flawed).then_some(sound)
+
+    let warnings =
+        status.conditions.iter().filter(|condition| condition.severity >= Severity::Warn);
+    warnings.filter(|condition| condition.concerns(&group.name)).find(is_obstacle).cloned()
 }
 
 /// Whether the hosts are still taking a new file, or getting to know each other after one.
@@ -121,11 +125,11 @@ pub(super) fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bo
     let decides_alone = voting.and_then(|voting| voting.decides_alone.clone());
     let voters = voting.iter().flat_map(|voting| &voting.voters);
     let overdue = voters.filter(|v| v.alive && v.settled && is_overdue(status, v)).count();
-    // It moves nothing, so that very host may be the next holder.
-    let obstacle = status.conditions.iter().find(|condition| condition.is_obstacle()).cloned();
-    let sound =
-        if obstacle.is_some() { 0 } else { sound_backups(status, group).unwrap_or(usize::MAX) };
-    let may_fail = group.may_fail.map(|count| count.saturating_sub(overdue).min(sound));
+    let backups = backups(status, group);
+    let count = |ready| backups.iter().filter(|backup| backup.readiness.ready == ready).count();
+    let obstacle = obstacle(status, group);
+    let ready = if obstacle.is_some() { 0 } else { count(Ready::Yes) };
+    let may_fail = group.may_fail.map(|count| count.saturating_sub(overdue).min(ready));
     // Two leased hosts can never lose one. That is by design, so it is no warning.
     let exposed = may_fail == Some(0) && (!is_whole || maintenance || decides_alone.is_some());
 
@@ -165,7 +169,8 @@ pub(super) fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bo
         reason,
         next: group.candidates.iter().find(|s| s.next).map(|s| s.node.clone()),
         may_fail,
-        changing: is_changing(status, group, may_fail),
+        changing: count(Ready::NotYetKnown) > 0 || is_changing(status, group, may_fail),
+        backups,
         has_borrowed_votes: decides_alone.is_some() && voting.is_some_and(|v| v.majority > 1),
         decides_alone,
         routers: group.routers.clone(),

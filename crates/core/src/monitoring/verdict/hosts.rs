@@ -9,7 +9,7 @@ use vipd_formats::types::Priority;
 use crate::monitoring::message::row::Takeover;
 use crate::monitoring::status::{
     CandidateStatus, Condition, DaemonState, DecisionStatus, FenceState, GroupStatus, Name,
-    NodeCheck, ProxyState, Reported, Severity, Status, VoterStatus,
+    NodeCheck, ProxyState, Ready, Reported, Severity, Status, VoterStatus,
 };
 use crate::node::event::decisions::Topic;
 
@@ -57,6 +57,15 @@ pub(super) fn is_briefly_away(status: &Status, host: &Host) -> bool {
         voter.settled && is_overdue(status, voter) && is_tolerated
     });
     is_restarting || (is_late && matches!(host.state, HostState::NotReady | HostState::Serves))
+}
+
+/// Whether a host is not ready only because vipd has yet to see it work.
+pub(super) fn is_awaited(status: &Status, groups: &[&GroupStatus], host: &Host) -> bool {
+    let is_unknown = |group: &&GroupStatus| {
+        let mut own = group.candidates.iter().filter(|node| node.node == host.name);
+        own.any(|node| status.readiness(group, node).ready == Ready::NotYetKnown)
+    };
+    host.state == HostState::NotReady && groups.iter().any(is_unknown)
 }
 
 /// Whether a host would vote if it were asked now.
@@ -121,7 +130,7 @@ fn host(
         state,
         heard: heard.map(|at| now.at(at)),
         serves: named(|s| s.holds),
-        next_for: if matches!(state, HostState::Ready | HostState::Serves) {
+        next_for: if matches!(state, HostState::Ready | HostState::Recovering | HostState::Serves) {
             named(|s| s.next)
         } else {
             Vec::new()
@@ -218,7 +227,7 @@ fn state(
     let unfit = |s: &CandidateStatus| s.priority == Some(Priority::LEAST);
     // Without a majority, a host cannot take over, even if it is healthy.
     let bars = |c: &Condition| {
-        c.name.meaning().takeover == Takeover::NoVotes && c.severity == Severity::Error
+        c.name.meaning().takeover == Takeover::Unheard && c.severity == Severity::Error
     };
     let in_maintenance =
         |(group, _): &(&GroupStatus, &CandidateStatus)| status.maintenance(&group.name).is_some();
@@ -228,6 +237,10 @@ fn state(
             d.topic == Topic::Ban && node == Some(name) && of == Some(&*group.name)
         })
     };
+    let is_able = |s: &CandidateStatus| {
+        s.is_ready_backup || s.awaits_role || (s.priority.is_some() && !unfit(s))
+    };
+    let is = |ready, group, s| status.readiness(group, s).ready == ready;
     let is_cut_off = name == status.node && status.conditions.iter().any(bars);
     let fencing = status.fencing.iter().find(|f| f.node == name);
     let switched_on = fencing.filter(|f| !f.heard).and_then(|f| f.switched_on);
@@ -252,12 +265,14 @@ fn state(
         HostState::NotReady
     } else if !all.is_empty() && all.iter().all(in_maintenance) {
         HostState::Maintenance
+    } else if all.iter().any(|(g, s)| is_able(s) && is(Ready::Yes, g, s)) {
+        HostState::Ready
+    } else if all.iter().any(|(g, s)| is_able(s) || is(Ready::NotYetKnown, g, s)) {
+        HostState::NotReady
     } else if all
         .iter()
-        .any(|(_, s)| s.is_ready_backup || s.awaits_role || (s.priority.is_some() && !unfit(s)))
+        .any(|(g, s)| unfit(s) && !s.checks.is_empty() && is_well(g, s) && is(Ready::Yes, g, s))
     {
-        HostState::Ready
-    } else if all.iter().any(|(g, s)| unfit(s) && !s.checks.is_empty() && is_well(g, s)) {
         HostState::Recovering
     } else if all.iter().any(|(group, s)| unfit(s) || is_barred(group, s)) {
         HostState::Unfit

@@ -17,11 +17,11 @@ use crate::node::event::reach::BgpStatus;
 
 use causes::causes;
 use groups::group;
-use hosts::{RESTART, hosts, is_briefly_away};
+use hosts::{RESTART, hosts, is_awaited, is_briefly_away};
 
 pub use hosts::{is_as_intended, refuses_clients, votes_now};
 pub use summary::{
-    BgpSession, FORMAT, Group, Host, HostState, Level, Now, Problem, State, Summary,
+    Backup, BgpSession, FORMAT, Group, Host, HostState, Level, Now, Problem, State, Summary,
 };
 
 /// A daemon that runs longer than this has heard who serves, unless it waits for old votes to end.
@@ -93,7 +93,7 @@ fn cluster(status: &Status, now: Now, only: Option<&str>) -> Summary {
     let shown = |g: &&GroupStatus| only.is_none_or(|name| g.name == name);
     let groups: Vec<&GroupStatus> = status.groups.iter().filter(shown).collect();
     let hosts = hosts(status, &groups, now);
-    let node = status.conditions.iter().map(|c| (None, c));
+    let node = status.conditions.iter().flat_map(|condition| with_groups(condition, only));
     let of_groups = groups.iter().flat_map(|g| g.conditions.iter().map(|c| (Some(&*g.name), c)));
     let mut problems: Vec<Problem> = causes(node.chain(of_groups))
         .into_iter()
@@ -113,8 +113,11 @@ fn cluster(status: &Status, now: Now, only: Option<&str>) -> Summary {
     };
     problems.extend(status.decisions.iter().filter(is_about).map(decision));
     problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
-    let is_whole =
-        hosts.iter().all(|host| host.state.seems_well() || is_briefly_away(status, host));
+    let is_whole = hosts.iter().all(|host| {
+        host.state.seems_well()
+            || is_briefly_away(status, host)
+            || is_awaited(status, &groups, host)
+    });
     let mut groups: Vec<Group> = groups.iter().map(|g| group(status, g, now, is_whole)).collect();
     // The line of a group must not say OK above a problem that concerns it.
     for group in &mut groups {
@@ -145,6 +148,19 @@ fn cluster(status: &Status, now: Now, only: Option<&str>) -> Summary {
         further: Vec::new(),
         detail: None,
     }
+}
+
+/// A condition of the whole host, once for each group that it is limited to.
+fn with_groups<'a>(
+    condition: &'a Condition,
+    only: Option<&str>,
+) -> Vec<(Option<&'a str>, &'a Condition)> {
+    if condition.groups.is_empty() {
+        return vec![(None, condition)];
+    }
+
+    let shown = condition.groups.iter().filter(|group| only.is_none_or(|name| name == *group));
+    shown.map(|group| (Some(group.as_str()), condition)).collect()
 }
 
 /// A decision that is in force, with its author, its reason and the command that ends it.

@@ -1,9 +1,11 @@
 //! The verdict on a group, in words.
 
 use crate::monitoring::message::row::{Clients, Takeover};
-use crate::monitoring::status::{Name, Reported, Standing};
+use crate::monitoring::status::{Name, Ready, Reported, Standing};
 
 use super::{Group, HostState, Problem, State, Summary, refuses_clients};
+
+const CHANGING: &str = "The cluster is changing: wait before you stop a host";
 
 /// Who serves a group, or what keeps its clients from being served.
 pub(super) fn verdict(group: &Group, summary: &Summary) -> String {
@@ -155,8 +157,7 @@ pub(super) fn outlook(group: &Group, summary: &Summary) -> String {
 
 fn safety(group: &Group, summary: &Summary) -> Option<String> {
     let has_host = |state| summary.hosts.iter().any(|host| host.state == state);
-    let is_whole_pair =
-        group.epoch.is_some() && summary.hosts.len() == 2 && has_host(HostState::Ready);
+    let awaits_backup = group.backup_that_is(Ready::NotYetKnown).is_some();
 
     Some(match group.may_fail {
         _ if group.maintenance => "Maintenance: NO OTHER HOST TAKES OVER if it fails".to_owned(),
@@ -176,12 +177,11 @@ fn safety(group: &Group, summary: &Summary) -> Option<String> {
              over",
             group.routers.join(", ")
         ),
-        Some(0) if is_whole_pair => {
+        _ if awaits_backup => CHANGING.to_owned(),
+        Some(0) if group.is_whole_pair(summary) => {
             "If it fails, the other host takes over once it is fenced or confirmed off".to_owned()
         }
-        _ if group.changing && group.state == State::Ok => {
-            "The cluster is changing: wait before you stop a host".to_owned()
-        }
+        _ if group.changing && group.state == State::Ok => CHANGING.to_owned(),
         None => return None,
         Some(0) => "NOT SAFE IF ANOTHER HOST FAILS".to_owned(),
         Some(_) if has_host(HostState::Unknown) => {

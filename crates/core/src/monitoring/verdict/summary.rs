@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use vipd_formats::types::Instant;
 
 use crate::monitoring::status::{
-    Condition, Name, ProxyState, Reported, Severity, Standing, Status,
+    Condition, Name, ProxyState, Readiness, Ready, Reported, Severity, Standing, Status,
 };
 use crate::node::event::drain::DrainStatus;
 
@@ -137,6 +137,9 @@ pub struct Group {
     /// How many more hosts can fail, whichever they are, without an outage of this group; null if
     /// that is not known.
     pub may_fail: Option<usize>,
+    /// The other hosts that may hold the group, and whether each could take over now.
+    #[serde(default)]
+    pub backups: Vec<Backup>,
     /// Whether the hosts have only just started or got a new file, so that `may-fail` may soon change.
     #[serde(default)]
     pub changing: bool,
@@ -174,7 +177,32 @@ pub struct Group {
     pub obstacle: Option<Condition>,
 }
 
+/// A host that does not hold a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Backup {
+    /// Its name.
+    pub host: String,
+    /// Whether it could take over now.
+    #[serde(flatten)]
+    pub readiness: Readiness,
+}
+
 impl Group {
+    /// The first backup with this answer.
+    pub fn backup_that_is(&self, ready: Ready) -> Option<&Backup> {
+        self.backups.iter().find(|backup| backup.readiness.ready == ready)
+    }
+
+    /// Whether it has a lease, two nodes and no witness, and the backup is ready. Such hosts never have a
+    /// vote to spare, which is by design.
+    pub fn is_whole_pair(&self, summary: &Summary) -> bool {
+        self.epoch.is_some()
+            && summary.hosts.len() == 2
+            && self.backup_that_is(Ready::Yes).is_some()
+            && summary.hosts.iter().all(|host| host.state.seems_well())
+    }
+
     /// Its name and its first address, such as `lb 192.0.2.85 (+1)`.
     pub fn title(&self) -> String {
         // vipd adds a link-local address to each group with IPv6, and no client uses it.
@@ -238,10 +266,11 @@ pub enum HostState {
     Ready,
     /// A check or its proxy fails, so it takes over only if no other host can, or not at all.
     Unfit,
-    /// It works again, but still counts as unhealthy until it has worked for a while.
+    /// It works again and can take over, but `vipctl move` has to wait. Only hosts without a key, or with a
+    /// release before 0.7.0, have this state.
     Recovering,
     /// It cannot vote or take over now: it has just started, its reports are late, it has no
-    /// majority, or its interface is down.
+    /// majority, its interface is down, or it has not been seen to do what the holder does.
     NotReady,
     /// An operator has put it into standby.
     Standby,
@@ -269,7 +298,7 @@ pub enum HostState {
 impl HostState {
     /// Whether nothing is known that keeps the host from playing its part.
     pub(crate) fn seems_well(self) -> bool {
-        matches!(self, Self::Serves | Self::Ready | Self::Votes | Self::Unknown)
+        matches!(self, Self::Serves | Self::Ready | Self::Recovering | Self::Votes | Self::Unknown)
     }
 }
 

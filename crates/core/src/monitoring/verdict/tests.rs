@@ -12,7 +12,7 @@ use crate::monitoring::status::{
 pub(super) fn condition(name: &str, severity: Severity, about: &str) -> Condition {
     let (text, since) = (format!("text of {name} {about}"), Instant::BOOT);
     let about = (!about.is_empty()).then(|| about.to_owned());
-    Condition { name: name.into(), severity, text, since, about, subject: None }
+    Condition { name: name.into(), severity, text, since, about, subject: None, groups: Vec::new() }
 }
 
 /// Hap1 serves, and a check has these results on the two hosts.
@@ -209,5 +209,50 @@ fn an_obstacle_on_any_host_is_not_safe_but_a_mere_edit_is() {
         status.conditions = vec![condition(name, severity, "hap2")];
         let group = summary(&status).groups.remove(0);
         assert!(group.outlook.starts_with(outlook), "{name}: {}", group.outlook);
+    }
+}
+
+#[test]
+fn a_script_that_one_group_lacks_leaves_the_others_safe() {
+    let mut status = status("warn", [true, true]);
+    status.groups[0].may_fail = Some(1);
+    status.groups.push(GroupStatus { name: "mail".into(), ..status.groups[0].clone() });
+    status.conditions =
+        vec![condition("would-not-serve", Severity::Warn, "hap2").for_groups(&["mail".into()])];
+
+    let groups = summary(&status).groups;
+    assert_eq!((groups[0].state, &*groups[0].outlook), (State::Ok, "Safe if 1 more host fails"));
+    assert_eq!(groups[1].outlook, "NOT SAFE: hap2 may not serve after a failover");
+}
+
+#[test]
+fn a_script_that_one_backup_lacks_is_safe_only_if_another_backup_goes_first() {
+    for (faulty, is_safe) in [("hap3", true), ("hap2", false), ("hap1", false)] {
+        let mut status = status("warn", [true, true]);
+        let group = &mut status.groups[0];
+        group.may_fail = Some(2);
+        group.candidates.push(CandidateStatus {
+            node: "hap3".into(),
+            next: false,
+            ..group.candidates[1].clone()
+        });
+        status.conditions = vec![condition("would-not-serve", Severity::Warn, faulty)];
+
+        assert_eq!(summary(&status).groups[0].may_fail, Some(usize::from(is_safe)), "{faulty}");
+    }
+}
+
+#[test]
+fn a_backup_that_does_not_hear_the_holder_is_not_ready() {
+    for name in ["not-heard", "peer-unreachable"] {
+        let mut status = status("warn", [true, true]);
+        status.groups[0].may_fail = Some(1);
+        status.conditions = vec![condition(name, Severity::Warn, "hap2")];
+
+        let summary = summary(&status);
+        assert_eq!(
+            (summary.groups[0].may_fail, summary.hosts[1].state),
+            (Some(0), HostState::NotReady)
+        );
     }
 }

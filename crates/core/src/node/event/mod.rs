@@ -204,9 +204,11 @@ pub enum ProbeEvent {
     ProxyPorts(BTreeMap<String, Vec<u16>>),
     /// The result of an [`Action::AwaitClient`].
     NewClient(GroupId, IpAddr),
+    /// The result of an [`Action::FindClient`].
+    MayHaveClient(GroupId),
 }
 
-/// How long an [`Action::AwaitClient`] lasts.
+/// How long an [`Action::AwaitClient`] and an [`Action::FindClient`] last.
 pub const CLIENT_WATCH_TIME: Duration = Duration::from_secs(5);
 
 /// The state of the watchdog.
@@ -566,6 +568,9 @@ pub enum Action {
     /// Watch for [`CLIENT_WATCH_TIME`] whether another machine opens a connection to this address of a
     /// group. Answered by [`ProbeEvent::NewClient`] if one does.
     AwaitClient(GroupId, SocketAddr),
+    /// The same, but a connection that is already open counts, too. Answered by
+    /// [`ProbeEvent::MayHaveClient`] if there is one, or if the kernel does not say.
+    FindClient(GroupId, SocketAddr),
     /// Save a vote so that it survives this process, before it is sent. Done before the next
     /// action.
     SaveVote {
@@ -730,6 +735,7 @@ impl Action {
             | Self::FindLargeReceive(_)
             | Self::CountConnections(_)
             | Self::AwaitClient(..)
+            | Self::FindClient(..)
             | Self::RunChecksNow(_)
             | Self::EndSessions { .. }
             | Self::ResetHost { .. }

@@ -153,8 +153,12 @@ impl Group {
 
         let is_last = self.has_failed_too_often() || self.lacks_proxy();
         let for_proxy = if is_last { Rank::LAST_RESORT } else { 0 };
-        let history =
-            self.fitness.flap_damping.penalty().max(for_proxy).max(self.health.unknown_penalty());
+        let for_readiness = if self.readiness.is_chosen_last { Rank::LAST_RESORT } else { 0 };
+        let history = self
+            .recovery_penalty()
+            .max(for_proxy)
+            .max(for_readiness)
+            .max(self.health.unknown_penalty());
 
         // A service that runs only on the holder is not known to work here. If the other proxies hang in
         // turn, their failures end the moves.
@@ -163,8 +167,31 @@ impl Group {
         self.standing().penalty_of_backup(self.penalty().max(history), may_stand_in)
     }
 
+    /// What earlier failures still cost. A host that works again is ready, and only does not ask for the
+    /// group yet. Without a key, its rank is all that holds it back.
+    fn recovery_penalty(&self) -> u8 {
+        if self.is_recovering() && self.pair.has_peers() {
+            Rank::RECOVERING
+        } else {
+            self.fitness.flap_damping.penalty()
+        }
+    }
+
+    /// Whether this host has been unfit, and its recovery delay has not ended.
+    fn is_recovering(&self) -> bool {
+        self.fitness.flap_damping.penalty() == Rank::UNFIT && self.is_fit()
+    }
+
+    /// Whether this backup may ask for the group. Only an unfit holder is replaced without evidence.
+    fn may_replace(&self, is_holder_unfit: bool) -> bool {
+        if !self.pair.has_peers() {
+            return true;
+        }
+        !self.is_recovering() && (is_holder_unfit || self.readiness.allows_move())
+    }
+
     /// Whether the proxy should run on every host, and does not run on this one.
-    fn lacks_proxy(&self) -> bool {
+    pub(crate) fn lacks_proxy(&self) -> bool {
         let is_down = |p: &ProxySupervisor| p.config.run == Run::Always && p.down_since().is_some();
         self.proxy.as_ref().is_some_and(is_down)
     }
@@ -198,7 +225,8 @@ impl Group {
     pub(crate) fn takeover_policy(&self) -> TakeoverPolicy {
         let is_owner = self.effective_priority() == Priority::OWNER;
         // A holder applies the policy to the others.
-        let is_held_back = self.fitness.client_limits.hold.is_some() && !self.is_active();
+        let must_wait = self.fitness.client_limits.hold.is_some() || !self.may_replace(false);
+        let is_held_back = must_wait && !self.is_active();
         let preempts = (self.config.preempt && !is_held_back).then_some(self.config.preempt_delay);
         TakeoverPolicy {
             stickiness: self.config.stickiness,
@@ -220,9 +248,11 @@ impl Group {
         }
 
         let (own, policy) = (self.rank(), self.takeover_policy());
-        let is_better = self.state() == State::Backup
-            && holder
-                .is_some_and(|holder| policy.advantage(own, holder) == Some(Advantage::Health));
+        let may_ask = |holder: Rank| {
+            policy.advantage(own, holder) == Some(Advantage::Health)
+                && self.may_replace(holder.is_unfit())
+        };
+        let is_better = self.state() == State::Backup && holder.is_some_and(may_ask);
         if let Some(checks) = self.health.recheck(now, is_better) {
             out.push(Action::RunChecksNow(checks));
         }

@@ -106,7 +106,7 @@ impl Lifecycle {
     }
 
     /// Whether this run of vipd serves the group, or is about to continue an earlier one.
-    pub(super) fn is_held(&self) -> bool {
+    pub(crate) fn is_held(&self) -> bool {
         self.is_active() || self.is_resuming()
     }
 

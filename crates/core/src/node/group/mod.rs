@@ -35,6 +35,7 @@ use crate::connections::retention::Retention;
 use crate::drain::departure::Departure;
 use crate::health::check::Health;
 use crate::health::fitness::Fitness;
+use crate::health::readiness::Readiness;
 use crate::monitoring::message::Words;
 use crate::node::out::Out;
 use crate::pair::Pair;
@@ -64,6 +65,7 @@ pub(crate) struct Group {
     // Whether this host can and may serve.
     pub(crate) health: Health,
     pub(crate) fitness: Fitness,
+    pub(crate) readiness: Readiness,
     pub(crate) limits: OperatorLimits,
     pub(crate) affinity: GroupAffinity,
 
@@ -102,6 +104,7 @@ impl Group {
             pair,
             health,
             fitness,
+            readiness: Readiness::new(now),
             addresses: Addresses::new(resumed_until.is_some()),
             proxy,
             changes: PendingChanges::default(),

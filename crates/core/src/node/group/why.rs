@@ -84,6 +84,7 @@ pub(crate) fn sign_words(group: &Group, check: &CheckState) -> Option<Words> {
         | Sign::PortGone
         | Sign::ServerUp
         | Sign::OnlyUnchecked
+        | Sign::NotCheckedYet
         | Sign::DatabaseRefuses => None,
     }
 }

@@ -11,7 +11,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use vipd_formats::config::{self, Change, Config};
-use vipd_formats::types::{FilePlace, GroupId, IfIndex, Incarnation, Instant, Priority, VoterIx};
+use vipd_formats::types::{
+    FilePlace, GroupId, IfIndex, Incarnation, Instant, Priority, VoterIx, Voters,
+};
 
 use crate::addresses::interfaces::Interfaces;
 use crate::addresses::links::Links;
@@ -430,6 +432,14 @@ impl Host {
         let heard = all.max_by_key(|heard| (self.is_peer(heard.from), heard.at))?;
         let peer = self.peers.iter().find(|p| p.has_address(heard.from));
         Some(peer.map_or_else(|| heard.from.to_string(), |p| p.name.clone()))
+    }
+
+    /// The backups that could serve a group that this host holds.
+    pub(crate) fn fit_successors(&self, now: Instant, group: &Group) -> Voters {
+        match self.lease().zip(self.place(group.id)) {
+            Some((lease, place)) if group.is_leased() => lease.fit_successors(now, place),
+            _ => group.fit_successors(now),
+        }
     }
 
     /// Whether this host only votes.

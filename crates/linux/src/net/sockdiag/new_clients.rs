@@ -48,7 +48,18 @@ impl NewClients {
         if clock::now() >= since + LIMIT {
             return Err(io::ErrorKind::TimedOut.into());
         }
+        Self::without(old, address, since)
+    }
 
+    /// Begins to watch, and takes the clients that are connected now for new ones.
+    ///
+    /// # Errors
+    /// The kernel refuses.
+    pub fn watch_all(address: SocketAddr) -> io::Result<Self> {
+        Self::without(BTreeSet::new(), address, clock::now())
+    }
+
+    fn without(old: BTreeSet<SocketAddr>, address: SocketAddr, since: Instant) -> io::Result<Self> {
         Ok(Self {
             address,
             since,

@@ -11,6 +11,7 @@ use vipd_sim::host::{Proxy, Stored, proxy_crash};
 use super::excuses::Excuse;
 use super::host::{Arrival, Machine};
 use super::plan::{MS, Mutant, Real, US, nanos, successor};
+use super::served::READY_AFTER;
 use super::world::{Net, World};
 
 /// The number of kinds of fault in [`World::fault`].
@@ -441,7 +442,8 @@ impl World {
         let cut = self.grid.count.off;
         // Hosts need up to two seconds to agree on new sessions. After that, better hosts take over
         // and addresses settle.
-        self.run(2 * longest + 3200 * MS);
+        let for_preemption = if self.shape.preempt { READY_AFTER } else { 0 };
+        self.run(2 * longest + 3200 * MS + for_preemption);
         let opened = self.oracle.opened;
         let before: Vec<_> = (0..4).map(|g| self.holders(g)).collect();
         self.run(600 * MS);

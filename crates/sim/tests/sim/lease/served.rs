@@ -17,6 +17,8 @@ const CHECK_INTERVAL: Real = 10 * MS;
 /// How long no host may serve with the default term, although one is able to. The longest wait is
 /// for the votes of a holder that failed during a planned restart.
 const MAX_UNSERVED: Real = 2200 * MS;
+/// A node preempts only when it has heard the holder for this long.
+pub(super) const READY_AFTER: Real = 3500 * MS;
 
 /// For each group, how long no host has served although one was able to, minus the time in which a
 /// host served.
@@ -162,7 +164,7 @@ impl World {
     /// Waits until the preferred node holds the group.
     fn preferred_holds(&mut self) -> bool {
         wait_for_holders(self);
-        self.run_until(3000 * MS, |w| w.holder() == Some(0))
+        self.run_until(3000 * MS + READY_AFTER, |w| w.holder() == Some(0))
     }
 }
 
@@ -203,7 +205,7 @@ pub(crate) fn preferred_returns(world: &mut World) {
         world.schedule(0, 700 * MS, Arrival::Start);
     }
     world.run(690 * MS);
-    if !world.run_until(3000 * MS, |w| w.holder().is_none()) {
+    if !world.run_until(3000 * MS + READY_AFTER, |w| w.holder().is_none()) {
         return world.fail("the preferred node does not take over");
     }
     let since = world.now;

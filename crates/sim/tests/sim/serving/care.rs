@@ -15,21 +15,26 @@ pub(super) const SOCKET: &str = "haproxy = '/run/admin.sock'";
 
 /// A pair and a cluster of three, in which host 0 serves.
 pub(super) fn clusters(unit: &str, check: &str) -> [Story; 2] {
+    clusters_with(unit, "", check, 0)
+}
+
+/// The same with further keys of the group, and any holder.
+pub(super) fn clusters_with(unit: &str, keys: &str, check: &str, holder: usize) -> [Story; 2] {
     [(2, "interval = '1s'"), (3, "")].map(|(nodes, interval)| {
         let mut file = "cluster = { name = 'c', secret = '/s', lease = '3s' }\n".to_owned();
         file.extend(
             (1..=nodes).map(|n| format!("[[node]]\nname = 'lb{n}'\naddress = '192.0.2.{n}'\n")),
         );
         let group = format!(
-            "[[group]]\nname = 'lb'\nvrid = 1\naddresses = ['192.0.2.9/24']\n{interval}\n\
+            "[[group]]\nname = 'lb'\nvrid = 1\naddresses = ['192.0.2.9/24']\n{interval}\n{keys}\n\
              proxy = {{ unit = '{unit}.service' }}\n[[check]]\nname = 'proxy'\n{check}\n"
         );
 
         let mut story = Story::with_file(1, file + &group);
         story.world.run(20 * S);
-        story.begin(Happening::MoveTo(0), S);
+        story.begin(Happening::MoveTo(holder), S);
         story.world.run(10 * S);
-        assert_eq!(story.used(), 0);
+        assert_eq!(story.used(), holder);
         story
     })
 }

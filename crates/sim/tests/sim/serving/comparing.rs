@@ -49,12 +49,12 @@ impl Story {
         }
     }
 
-    fn last(&self) -> usize {
+    pub(super) fn last(&self) -> usize {
         self.nodes().end - 1
     }
 
     #[track_caller]
-    fn stays(&mut self, time: Duration) {
+    pub(super) fn stays(&mut self, time: Duration) {
         let moves = self.world.service().moves;
         self.world.run(time);
         assert_eq!(self.world.service().moves, moves, "{}", self.file);

@@ -16,6 +16,7 @@ mod incidents;
 mod monitors;
 mod mutants;
 mod planned;
+mod readiness;
 mod receiver;
 mod rules;
 mod scenes;
