@@ -8,6 +8,7 @@ use std::time::Duration;
 
 pub(crate) use netns_tests::cluster::{conditions, wait_condition};
 use netns_tests::config::{Config, Group, Node, Safety};
+use netns_tests::nspawn::Host as Machine;
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::{Host, Lab, Result, Stamp, Watch, assert_fast, wait_until};
 use serde_json::Value;
@@ -82,6 +83,38 @@ pub(crate) fn start(host: &Host, file: &str) -> Result<Vipd> {
         Err(netns_tests::Error::Answer { what: name, text })
     })?;
     Ok(vipd)
+}
+
+/// What `vipctl status` prints on a host with systemd, with single spaces.
+pub(crate) fn status_text(machine: &Machine) -> String {
+    machine.sh("vipctl status || true").split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// Waits until the status has these words.
+pub(crate) fn wait_status(machine: &Machine, words: &str) -> Result {
+    wait_status_is(machine, words, |status| status.contains(words))
+}
+
+/// Waits until the status says OK and Safe, and `vipctl wait` succeeds.
+pub(crate) fn wait_ok_and_safe(machine: &Machine) -> Result {
+    wait_status_is(machine, "OK and Safe", |status| {
+        let has_doubt = ["WARNING", "DOWN", "NOT SAFE"].iter().any(|word| status.contains(word));
+        status.starts_with("OK") && status.contains("Safe if") && !has_doubt
+    })?;
+    machine.sh("vipctl wait");
+    Ok(())
+}
+
+fn wait_status_is(machine: &Machine, what: &str, is_awaited: impl Fn(&str) -> bool) -> Result {
+    let what = format!("a status with {what} on {}", machine.name());
+    wait_until(&what, 40 * SECOND, || {
+        let text = status_text(machine);
+        if is_awaited(&text) {
+            return Ok(true);
+        }
+        Err(netns_tests::Error::Answer { what: what.clone(), text })
+    })
+    .map(drop)
 }
 
 /// Records the addresses of all `hosts`.

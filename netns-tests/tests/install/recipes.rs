@@ -1,14 +1,15 @@
 //! The files of `conf/recipes`, applied to running hosts with nginx: a client sees what each recipe
-//! promises. certbot does not run; a server on its port stands in for it.
+//! promises, and each ends in OK and Safe. certbot does not run; a server on its port stands in for it.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use netns_tests::guide::{self, block, blocks, document};
-use netns_tests::nspawn::Host as Machine;
+use netns_tests::nspawn::{Host as Machine, Rootfs};
 use netns_tests::{Host, Lab, Result, http, side_by_side, wait_until};
 
 use super::unfriendly::{self, type_line};
+use crate::common::{wait_ok_and_safe, wait_status};
 
 const FIRST: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 34, 85));
 const SECOND: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 34, 86));
@@ -51,7 +52,11 @@ struct Cluster {
 
 impl Cluster {
     fn start(label: &str, count: u8, file: &str) -> Result<Self> {
-        let (rootfs, lab) = (unfriendly::root(), Lab::new(label)?);
+        Self::start_from(&unfriendly::root(), label, count, file)
+    }
+
+    fn start_from(rootfs: &Rootfs, label: &str, count: u8, file: &str) -> Result<Self> {
+        let lab = Lab::new(label)?;
         let package = guide::package(lab.dir());
         let add_host = |name: &str, n: u8| {
             lab.host(name, &[&format!("192.168.34.{n}/24"), &format!("2001:db8::{n}/64")])
@@ -59,7 +64,7 @@ impl Cluster {
         let hosts = (1..=count).map(|n| add_host(&format!("web{n}"), 131 + n));
         let hosts = hosts.collect::<Result<Vec<_>>>()?;
         let client = add_host("client", 10)?;
-        let machines = side_by_side(hosts.iter(), |host| unfriendly::boot(&rootfs, host, &package));
+        let machines = side_by_side(hosts.iter(), |host| unfriendly::boot(rootfs, host, &package));
 
         side_by_side(machines.iter(), |machine| {
             type_line(machine, "sudo dpkg -i *.deb");
@@ -76,6 +81,10 @@ impl Cluster {
 
     fn wait_ready(&self) {
         side_by_side(self.machines.iter(), |machine| machine.sh("vipctl wait"));
+    }
+
+    fn wait_ok_and_safe(&self) -> Result {
+        self.machines.iter().try_for_each(wait_ok_and_safe)
     }
 
     fn apply(&self, recipe: &str) {
@@ -110,11 +119,11 @@ impl Cluster {
 
     /// Stops nginx on one host of a pair until the other one serves these addresses.
     fn fail_over(&self, from: usize, addresses: &[IpAddr]) -> Result {
-        self.wait_ready();
+        self.wait_ok_and_safe()?;
         self.machines[from].sh("systemctl stop nginx");
         self.wait_served_by(1 - from, addresses)?;
         self.machines[from].sh("systemctl start nginx; vipctl cleanup");
-        Ok(())
+        self.wait_ok_and_safe()
     }
 }
 
@@ -159,7 +168,7 @@ fn failing_script_moves_the_address(pair: &Cluster) -> Result {
     pair.wait_served_by(1 - holder, &[FIRST])?;
     machine.wait_until("vipctl status --json | grep -q 'the site is missing'");
     machine.sh("mv /root/index.html /var/www/html/");
-    Ok(())
+    pair.wait_ok_and_safe()
 }
 
 fn address_returns_to_the_preferred_host(pair: &Cluster) -> Result {
@@ -187,12 +196,8 @@ fn backup_gets_its_challenge_and_warns_of_its_certificate(pair: &Cluster) -> Res
     write(backup, "/etc/nginx/conf.d/certbot.conf", FAKE_CERTBOT);
     for (machine, days) in [(holder, 90), (backup, 1)] {
         write(machine, "/etc/nginx/conf.d/site.conf", &site);
-        machine.sh(&format!(
-            "cd /etc/nginx; rm sites-enabled/default; ufw allow 443,8402/tcp
-             openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=www.example.com -days {days} \
-             -keyout site.key -out site.pem
-             systemctl reload nginx"
-        ));
+        machine.sh("rm /etc/nginx/sites-enabled/default; ufw allow 443,8402/tcp");
+        renew_certificate(machine, days);
         machine.wait_until("ss -ltn | grep -q ':443 '");
     }
     pair.apply("https");
@@ -209,7 +214,29 @@ fn backup_gets_its_challenge_and_warns_of_its_certificate(pair: &Cluster) -> Res
         let proof = http::get_path(&pair.client, (FIRST, 80).into(), path, 5 * REQUEST_TIMEOUT)?;
         assert_eq!(proof, "proof");
     }
-    Ok(())
+
+    // A check that only warns leaves the backup ready.
+    wait_status(holder, "Safe if")?;
+    renew_certificate(backup, 90);
+    pair.wait_ok_and_safe()
+}
+
+fn renew_certificate(machine: &Machine, days: u32) {
+    machine.sh(&format!(
+        "cd /etc/nginx
+         openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=www.example.com -days {days} \
+         -keyout site.key -out site.pem
+         systemctl reload nginx"
+    ));
+}
+
+#[test]
+fn a_pair_with_two_services_is_safe() -> Result {
+    let file = recipe_file("web-and-dns");
+    let pair = Cluster::start_from(&unfriendly::root_with_dns(), "two-services", 2, &file)?;
+
+    pair.holder()?;
+    pair.wait_ok_and_safe()
 }
 
 #[test]
@@ -220,9 +247,7 @@ fn the_last_of_three_hosts_serves_after_two_crashes() -> Result {
     let holder = cluster.holder()?;
 
     cluster.apply("last-host");
-    for machine in &cluster.machines {
-        machine.wait_until("vipctl status");
-    }
+    cluster.wait_ok_and_safe()?;
     assert_eq!(cluster.holder()?, holder);
 
     for crashed in [holder, (holder + 1) % 3] {

@@ -23,6 +23,14 @@ pub(super) fn root() -> Rootfs {
         .expect("a root file system")
 }
 
+/// The same with a dnsmasq that knows `example.com`.
+pub(super) fn root_with_dns() -> Rootfs {
+    let zone = r#"echo address=/example.com/192.0.2.1 >"$root/etc/dnsmasq.d/example""#;
+    let packages = format!("{PACKAGES} dnsmasq bind9-host");
+    Rootfs::ensure_with("web-dns-1", &packages, &[TRUST_SSH, FINISH, zone].concat())
+        .expect("a root file system")
+}
+
 /// Boots a host whose user `admin` has the package. Only ssh, the web server and echo pass its firewall.
 pub(super) fn boot(rootfs: &Rootfs, host: &Host, package: &Path) -> Machine {
     let netns = format!("/run/netns/{}", host.namespace());
