@@ -1,6 +1,7 @@
 //! The limits that the manual states. An excuse follows from what was done to the hosts, and never from
 //! what vipd says.
 
+use netns_tests::Stamp;
 use netns_tests::three_nodes::VIP;
 
 use super::files::first_ports;
@@ -29,6 +30,10 @@ pub(super) enum Excuse {
     OtherBackend,
     /// limits.md: the probe cannot judge a port behind a rate limit, or one that it has not reached before.
     PortUnseen,
+    /// limits.md: a backup's port is not compared if the holder's does not answer the other hosts either.
+    PortNotCompared,
+    /// limits.md: vipd does not see that a backup has lost a server that HAProxy does not check.
+    ServerUnchecked,
 }
 
 pub(super) fn excuse(record: &Record, story: &Story, breach: &Breach) -> Option<Excuse> {
@@ -107,6 +112,21 @@ pub(super) fn excuse(record: &Record, story: &Story, breach: &Breach) -> Option<
             ]
         }
         Kind::TooBad => vec![(Excuse::CheckFails, has_failed_check(holder))],
+        Kind::FalseComfort => excuses_of_planned_move(record, story, at),
+        Kind::FalseAlarm => Vec::new(),
     };
     excuses.into_iter().find(|(_, applies)| *applies).map(|(excuse, _)| excuse)
+}
+
+fn excuses_of_planned_move(record: &Record, story: &Story, at: Stamp) -> Vec<(Excuse, bool)> {
+    let Some(planned) = record.planned_move_at(at.before(NEAR / 5)) else { return Vec::new() };
+    let successor_suffers = |fault| record.suffers(at, record.holder_at(at), &[fault]);
+
+    let was_holder_silent = story.has(Feature::RateLimit)
+        || record.suffers(planned.time.start, planned.from, &[BanHosts]);
+    let is_unchecked = story.has(Feature::StagingServer) && !story.has(Feature::ApplicationCheck);
+    vec![
+        (Excuse::PortNotCompared, was_holder_silent && successor_suffers(ClosePort)),
+        (Excuse::ServerUnchecked, is_unchecked && successor_suffers(LoseApplication)),
+    ]
 }

@@ -12,6 +12,7 @@ use super::files::{
 };
 use super::stage::{CLIENT, Stage, add_rule, first_file, nft, own_address};
 use super::story::{Disturbance, Feature, Proxy, Story};
+use crate::common::status_text;
 
 /// The hierarchy of the processor controller, on a machine with control groups of version 1.
 const OLD_CPU_GROUPS: &str = "/sys/fs/cgroup/cpu";
@@ -162,6 +163,32 @@ impl<'a> Hands<'a> {
             _ => {}
         }
         Ok(())
+    }
+
+    /// What an operator asks on the holder before planned work. Either answer is taken as a promise.
+    pub(super) fn is_called_safe(&self, holder: usize) -> bool {
+        let machine = &self.stage.machines[holder];
+        let wait_passes =
+            || machine.run(["vipctl", "wait", "--timeout", "3s"]).expect("vipctl").status.success();
+        status_text(machine).contains("Safe if") || wait_passes()
+    }
+
+    /// Begins a planned move. Among three hosts vipd chooses, since only one backup need be ready.
+    pub(super) fn hand_over(&self, holder: usize) {
+        let Stage { story, machines, hosts, .. } = self.stage;
+        let order = if story.hosts == 2 {
+            format!("move lb {}", hosts[1 - holder].name())
+        } else {
+            "standby".to_owned()
+        };
+        machines[holder].sh(&format!("vipctl {order} >/dev/null 2>&1 &"));
+    }
+
+    /// Lets a host serve again after [`Self::hand_over`].
+    pub(super) fn end_planned_work(&self, n: usize) {
+        if self.stage.story.hosts > 2 {
+            self.stage.machines[n].sh("vipctl resume");
+        }
     }
 
     /// The machine on which a host finds this port.

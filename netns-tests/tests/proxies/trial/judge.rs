@@ -18,6 +18,10 @@ use super::story::{Disturbance, Story};
 const LIMIT: Duration = Duration::from_secs(15);
 /// HAProxy takes a server out after three checks, each of which waits a second for its answer.
 const PROXY_CHECK_TIME: Duration = Duration::from_secs(6);
+/// For how long the status may say NOT SAFE without a reason. Checks need some rounds to pass again.
+const ALARM_LIMIT: Duration = Duration::from_secs(20);
+/// For how long clients may fail after a planned move. A busy machine may lose a single one.
+const MOVE_LIMIT: Duration = Duration::from_secs(2);
 /// What happens this close to a move belongs to it.
 pub(super) const NEAR: Duration = Duration::from_secs(5);
 const SECOND: Duration = Duration::from_secs(1);
@@ -26,6 +30,13 @@ const SECOND: Duration = Duration::from_secs(1);
 pub(super) struct Episode {
     pub(super) disturbance: Disturbance,
     pub(super) hosts: Vec<usize>,
+    pub(super) time: Range<Stamp>,
+}
+
+/// A move that the operator has ordered after vipd called it safe.
+pub(super) struct PlannedMove {
+    pub(super) from: usize,
+    /// From the order until the end of the work.
     pub(super) time: Range<Stamp>,
 }
 
@@ -49,6 +60,7 @@ pub(super) struct Record {
     /// When vipd killed the proxy of a host.
     pub(super) kills: Vec<(Stamp, usize)>,
     pub(super) episodes: Vec<Episode>,
+    pub(super) planned_moves: Vec<PlannedMove>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +71,10 @@ pub(super) enum Kind {
     TooGood,
     /// It says DOWN while they are served.
     TooBad,
+    /// A move was called safe, and then clients failed.
+    FalseComfort,
+    /// The status says NOT SAFE while nothing is wrong with any backup.
+    FalseAlarm,
 }
 
 pub(super) struct Breach {
@@ -74,6 +90,8 @@ impl Record {
         all.extend(self.harmful_kills());
         all.extend(self.misses(story));
         all.extend(self.lies());
+        all.extend(self.false_comforts());
+        all.extend(self.false_alarms());
 
         for breach in &mut all {
             breach.excuse = excuse(self, story, breach);
@@ -85,8 +103,9 @@ impl Record {
         let mut found = Vec::new();
         for pair in self.holders.windows(2) {
             let ((_, old), (at, new)) = (pair[0], pair[1]);
-            if old == new || !self.time.contains(&at) || self.suffers(at, new, &[Disturbance::Move])
-            {
+            let is_ordered = self.suffers(at, new, &[Disturbance::Move])
+                || self.planned_move_at(at).is_some_and(|planned| planned.from == old);
+            if old == new || !self.time.contains(&at) || is_ordered {
                 continue;
             }
 
@@ -171,11 +190,7 @@ impl Record {
 
         let mut found = Vec::new();
         for host in 0..self.hosts {
-            // Between two readings that differ, the status is not known.
-            let says = |is_said: fn(&str) -> bool, at| {
-                let next = self.readings.iter().find(|one| one.host == host && one.at > at);
-                is_said(self.status(host, at)) && next.is_none_or(|next| is_said(&next.text))
-            };
+            let says = |is_said: fn(&str) -> bool, at| self.says(host, at, is_said);
             let is_too_good = |second: &Range<Stamp>| {
                 says(|status| status.starts_with("OK"), second.start) && some_fail(second)
             };
@@ -211,6 +226,60 @@ impl Record {
             }
         }
         found
+    }
+
+    fn false_comforts(&self) -> Vec<Breach> {
+        let mut found = Vec::new();
+        for PlannedMove { from, time } in &self.planned_moves {
+            let before = time.start.before(NEAR)..time.start;
+            let was_served = |floating: &SocketAddr| self.serves(*floating, &before);
+
+            for floating in self.endpoints().into_iter().filter(was_served) {
+                let is_lost = |second: &Range<Stamp>| {
+                    time.contains(&second.start)
+                        && self.fails(floating, second)
+                        && self.serves(on_host(*from, floating), second)
+                };
+                if let Some(at) = self.lasts_longer_than(MOVE_LIMIT, is_lost) {
+                    let what = format!(
+                        "hap{} called a move safe, and then clients of {floating} failed",
+                        from + 1
+                    );
+                    found.push(Breach { kind: Kind::FalseComfort, at, what, excuse: None });
+                }
+            }
+        }
+        found
+    }
+
+    fn false_alarms(&self) -> impl Iterator<Item = Breach> {
+        let endpoints = self.endpoints();
+        let are_backups_well = move |second: &Range<Stamp>| {
+            let serves_all = |host| {
+                let mut own = endpoints.iter().map(|floating| on_host(host, *floating));
+                own.all(|address| self.serves(address, second) && !self.fails(address, second))
+            };
+            let holder = self.holder_at(second.start);
+            let mut backups = (0..self.hosts).filter(|host| *host != holder);
+
+            !endpoints.is_empty()
+                && backups.all(|host| !self.is_disturbed(second.start, host) && serves_all(host))
+        };
+
+        (0..self.hosts).filter_map(move |host| {
+            let is_false = |second: &Range<Stamp>| {
+                self.says(host, second.start, says_not_safe) && are_backups_well(second)
+            };
+            let at = self.lasts_longer_than(ALARM_LIMIT, is_false)?;
+            let what = format!("hap{} said NOT SAFE while all backups were well", host + 1);
+            Some(Breach { kind: Kind::FalseAlarm, at, what, excuse: None })
+        })
+    }
+
+    /// Between two readings that differ, the status is not known.
+    fn says(&self, host: usize, at: Stamp, is_said: fn(&str) -> bool) -> bool {
+        let next = self.readings.iter().find(|one| one.host == host && one.at > at);
+        is_said(self.status(host, at)) && next.is_none_or(|next| is_said(&next.text))
     }
 
     /// The moment at which something has been true of every second for longer than `limit`.
@@ -271,6 +340,18 @@ impl Record {
         })
     }
 
+    pub(super) fn planned_move_at(&self, at: Stamp) -> Option<&PlannedMove> {
+        self.planned_moves.iter().find(|planned| planned.time.contains(&at))
+    }
+
+    /// Whether anything is being done to a host. A failed side check is never repaired.
+    fn is_disturbed(&self, at: Stamp, host: usize) -> bool {
+        self.episodes.iter().any(|Episode { disturbance, hosts, time }| {
+            let is_over = time.end + NEAR <= at && *disturbance != Disturbance::FailCheck;
+            hosts.contains(&host) && !disturbance.is_order() && time.start <= at && !is_over
+        })
+    }
+
     fn suffers_only(&self, at: Stamp, host: usize, any_of: &[Disturbance]) -> bool {
         let all = self.episodes.iter().map(|episode| episode.disturbance);
         let others: Vec<_> = all.filter(|disturbance| !any_of.contains(disturbance)).collect();
@@ -296,10 +377,19 @@ impl Record {
     }
 }
 
+/// The first paragraph of a status, on one line.
+fn headline(status: &str) -> String {
+    let first = status.split("\n\n").next().unwrap_or_default();
+    first.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+fn says_not_safe(status: &str) -> bool {
+    headline(status).contains("NOT SAFE")
+}
+
 /// Whether a warning has a headline without any word of trouble for clients.
 fn says_only_served(status: &str) -> bool {
-    let headline = status.split("\n\n").next().unwrap_or_default();
-    let headline = headline.split_whitespace().collect::<Vec<_>>().join(" ");
+    let headline = headline(status);
     headline.starts_with("WARNING")
         && headline.contains("is served by")
         && !headline.contains(", but")

@@ -15,7 +15,7 @@ use super::story::Feature::{
     UncheckedServer,
 };
 use super::story::Proxy::{Apache, Haproxy, Nginx, Pool, Postfix};
-use super::story::Target::{All, Backup, Holder};
+use super::story::Target::{All, Backup, Holder, Successor};
 use super::story::{Disturbance, Feature, Proxy, Story, Target};
 use super::try_story;
 
@@ -77,6 +77,16 @@ fn haproxy_with_an_admin_socket_is_busy() -> Result {
 #[test]
 fn a_holder_with_an_unchecked_server_loses_the_application() -> Result {
     passes(&story(Haproxy, &[AdminSocket, UncheckedServer], &[(LoseApplication, Holder)]))
+}
+
+#[test]
+fn a_backup_with_an_unchecked_server_loses_the_application_before_a_move() -> Result {
+    passes(&story(Haproxy, &[AdminSocket, UncheckedServer], &[(LoseApplication, Successor)]))
+}
+
+#[test]
+fn a_firewall_closes_the_port_of_the_backup_before_a_move() -> Result {
+    passes(&story(Nginx, &[], &[(ClosePort, Successor)]))
 }
 
 #[test]

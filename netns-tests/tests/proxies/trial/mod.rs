@@ -7,6 +7,9 @@
 //! * **No miss.** New clients do not fail for more than 15 s while another host would serve them.
 //! * **No lie.** The status does not stay OK for more than 15 s while clients fail, nor DOWN while all are
 //!   served. Nor does its headline say only "is served" while every new client fails.
+//! * **No false comfort.** If the status says Safe or `vipctl wait` passes, a planned move leaves no client
+//!   unserved whom the old holder would serve.
+//! * **No false alarm.** The status does not say NOT SAFE for more than 20 s while all backups are well.
 //!
 //! `make trial` draws stories from seeds. `VIPD_TRIAL_PACKAGE` names the package of another release to try,
 //! and `VIPD_TRIAL_REPORT=1` also prints what happened in stories that pass.
@@ -24,6 +27,7 @@ mod play;
 mod protocols;
 mod stage;
 mod story;
+mod successors;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -35,7 +39,7 @@ use netns_tests::three_nodes::VIP;
 use netns_tests::{Result, Stamp, pause, side_by_side};
 
 use excuses::Excuse;
-use judge::{Breach, Record};
+use judge::{Breach, Kind, Record};
 use stage::{Daemon, Stage};
 use story::{Feature, Story};
 
@@ -62,7 +66,11 @@ fn try_story(story: &Story, packages: &[PathBuf]) -> Result<Outcome> {
         record.serves(first, &start) || (story.has(Feature::Quiet) && record.sessions > 0);
     assert!(has_worked, "{story:?}: the proxy never worked");
 
-    let breaches = record.breaches(story);
+    let mut breaches = record.breaches(story);
+    if !packages.is_empty() {
+        // Earlier releases say NOT SAFE of a backup that is only recovering.
+        breaches.retain(|breach| breach.kind != Kind::FalseAlarm);
+    }
     if std::env::var_os("VIPD_TRIAL_REPORT").is_some() {
         println!("{}", report(&stage, &record, &breaches));
     }
@@ -86,6 +94,10 @@ fn report(stage: &Stage, record: &Record, breaches: &[Breach]) -> String {
         let names: Vec<_> = episode.hosts.iter().map(|n| stage.hosts[*n].name()).collect();
         let (from, to) = (clock(episode.time.start), clock(episode.time.end));
         let _ = writeln!(text, "{from} to {to}: {:?} on {names:?}", episode.disturbance);
+    }
+    for planned in &record.planned_moves {
+        let (at, name) = (clock(planned.time.start), stage.hosts[planned.from].name());
+        let _ = writeln!(text, "{at}: a planned move from {name}");
     }
 
     let at = breaches.first().map_or(record.time.end, |breach| breach.at);
@@ -138,17 +150,20 @@ fn drawn_stories_do_no_harm_miss_nothing_and_tell_no_lie() {
     assert!(failed.is_empty(), "these seeds broke a rule: {failed:?}");
 }
 
-/// One story that cannot be played does not end the search.
 fn try_seed(seed: u64) -> Outcome {
-    let story = Story::draw(seed);
-    let played = std::panic::catch_unwind(|| try_story(&story, &[]).expect("a lab"));
+    try_or_report(&format!("seed {seed}"), &Story::draw(seed))
+}
+
+/// One story that cannot be played does not end the search.
+fn try_or_report(name: &str, story: &Story) -> Outcome {
+    let played = std::panic::catch_unwind(|| try_story(story, &[]).expect("a lab"));
     let unplayed =
         || Outcome { failure: Some(format!("{story:?} was not played")), ..Outcome::default() };
     let outcome = played.unwrap_or_else(|_| unplayed());
 
     match &outcome.failure {
-        Some(report) => println!("seed {seed} FAILED: {report}"),
-        None => println!("seed {seed} passed: {story:?} {:?}", outcome.excuses),
+        Some(report) => println!("{name} FAILED: {report}"),
+        None => println!("{name} passed: {story:?} {:?}", outcome.excuses),
     }
     outcome
 }

@@ -12,7 +12,7 @@ use netns_tests::{Result, Stamp, pause};
 use super::clients::{Crowd, ENDLESS, Experience, IDLE, PACE};
 use super::files::first_ports;
 use super::hands::{Hands, added_port};
-use super::judge::{Episode, Reading, Record};
+use super::judge::{Episode, PlannedMove, Reading, Record};
 use super::stage::{Stage, VIP6, own_address};
 use super::story::{Disturbance, Feature, Target};
 
@@ -33,6 +33,7 @@ struct Play<'a> {
     /// Those that have left, and may still wait for an answer.
     gone: Vec<Crowd>,
     episodes: Vec<Episode>,
+    planned_moves: Vec<PlannedMove>,
 }
 
 pub(super) fn play(stage: &Stage) -> Result<Record> {
@@ -44,6 +45,7 @@ pub(super) fn play(stage: &Stage) -> Result<Record> {
         load: None,
         gone: Vec::new(),
         episodes: Vec::new(),
+        planned_moves: Vec::new(),
     };
     let began = Stamp::now();
     for port in first_ports(&stage.story) {
@@ -79,6 +81,7 @@ pub(super) fn play(stage: &Stage) -> Result<Record> {
         holders: taken.map(|event| (event.at, stage.number_of(&event.host))).collect(),
         kills: stage.machines.iter().enumerate().flat_map(|(n, host)| kills(n, host)).collect(),
         episodes: play.episodes,
+        planned_moves: play.planned_moves,
     })
 }
 
@@ -121,6 +124,9 @@ impl Play<'_> {
             }
             self.send_load(disturbance);
             pause(DISTURBED_FOR);
+            if target == Target::Successor {
+                self.move_if_safe();
+            }
 
             if let Some(load) = self.load.take() {
                 load.leave();
@@ -132,6 +138,19 @@ impl Play<'_> {
             }
         }
         unrepaired.into_iter().try_for_each(|episode| self.repair(episode))
+    }
+
+    fn move_if_safe(&mut self) {
+        let from = self.stage.holder();
+        if !self.hands.is_called_safe(from) {
+            return;
+        }
+
+        let began = Stamp::now();
+        self.hands.hand_over(from);
+        pause(DISTURBED_FOR);
+        self.planned_moves.push(PlannedMove { from, time: began..Stamp::now() });
+        self.hands.end_planned_work(from);
     }
 
     fn repair(&mut self, mut episode: Episode) -> Result {
@@ -155,7 +174,7 @@ impl Play<'_> {
                 backups_first.collect()
             }
             (_, Target::Holder) => vec![holder],
-            (_, Target::Backup) => vec![(holder + 1) % count],
+            (_, Target::Backup | Target::Successor) => vec![(holder + 1) % count],
         }
     }
 

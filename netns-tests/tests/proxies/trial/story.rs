@@ -101,10 +101,56 @@ pub(super) enum Disturbance {
     Prefer,
 }
 
+impl Disturbance {
+    /// The stories of the seeds depend on this order.
+    pub(super) const ALL: [Self; 26] = [
+        Self::Load,
+        Self::Fill,
+        Self::Reload,
+        Self::SlowReload,
+        Self::Restart,
+        Self::OwnReload,
+        Self::StallLog,
+        Self::Crash,
+        Self::CrashWithBrokenFile,
+        Self::Hang,
+        Self::HangWorkers,
+        Self::LoseApplication,
+        Self::AddPort,
+        Self::ClosePort,
+        Self::GiveUpPort,
+        Self::GiveUpFamily,
+        Self::Move,
+        Self::Prefer,
+        Self::FailedReload,
+        Self::HastyReload,
+        Self::Deploy,
+        Self::LoseStaging,
+        Self::FailCheck,
+        Self::FillAdminSocket,
+        Self::BanHosts,
+        Self::RestorePort,
+    ];
+
+    /// Whether a backup alone can have this, and might serve worse for it. A load follows the address.
+    pub(super) fn is_fault_of_one_host(self) -> bool {
+        let is_load = matches!(self, Self::Load | Self::Fill);
+        let is_gain = matches!(self, Self::AddPort | Self::RestorePort);
+        !is_load && !is_gain && !self.is_order()
+    }
+
+    /// Whether it is a decision of the administrator, which does nothing to a host.
+    pub(super) fn is_order(self) -> bool {
+        matches!(self, Self::Move | Self::Prefer)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
     Holder,
     Backup,
+    /// A backup. Before the repair, the operator makes a planned move if vipd calls that safe.
+    Successor,
     /// The backups first, as the manual advises.
     All,
 }
@@ -119,7 +165,6 @@ pub(super) struct Story {
 
 impl Story {
     pub(super) fn draw(seed: u64) -> Self {
-        use Disturbance as D;
         use Feature as F;
         use Proxy as P;
 
@@ -158,43 +203,33 @@ impl Story {
             }
         }
 
-        let disturbances = [
-            D::Load,
-            D::Fill,
-            D::Reload,
-            D::SlowReload,
-            D::Restart,
-            D::OwnReload,
-            D::StallLog,
-            D::Crash,
-            D::CrashWithBrokenFile,
-            D::Hang,
-            D::HangWorkers,
-            D::LoseApplication,
-            D::AddPort,
-            D::ClosePort,
-            D::GiveUpPort,
-            D::GiveUpFamily,
-            D::Move,
-            D::Prefer,
-            D::FailedReload,
-            D::HastyReload,
-            D::Deploy,
-            D::LoseStaging,
-            D::FailCheck,
-            D::FillAdminSocket,
-            D::BanHosts,
-            D::RestorePort,
-        ];
         let targets = [Target::Holder, Target::Holder, Target::Backup, Target::All];
         let length = pick(&mut random, &[2, 3]);
         while story.steps.len() < length {
-            let step = (pick(&mut random, &disturbances), pick(&mut random, &targets));
+            let step = (pick(&mut random, &Disturbance::ALL), pick(&mut random, &targets));
             if story.may_go_on_with(step.0) {
                 story.steps.push(step);
             }
         }
+
+        story.plan_moves(&mut random);
         story
+    }
+
+    /// Lets a planned move follow most faults of a backup.
+    fn plan_moves(&mut self, random: &mut Random) {
+        // Only new clients can judge the move, and a preferred host would undo it.
+        if self.has(Feature::Quiet) || self.has_step(Disturbance::Prefer) {
+            return;
+        }
+
+        for (disturbance, target) in &mut self.steps {
+            let is_fault_of_backup =
+                *target == Target::Backup && disturbance.is_fault_of_one_host();
+            if is_fault_of_backup && random.below(4) > 0 {
+                *target = Target::Successor;
+            }
+        }
     }
 
     pub(super) fn has(&self, feature: Feature) -> bool {
@@ -254,7 +289,7 @@ impl Story {
             && self.is_possible(disturbance)
     }
 
-    fn is_possible(&self, disturbance: Disturbance) -> bool {
+    pub(super) fn is_possible(&self, disturbance: Disturbance) -> bool {
         let has_workers = matches!(self.proxy, Proxy::Nginx | Proxy::Apache);
         let changes_ports =
             self.has_step(Disturbance::AddPort) || self.has_step(Disturbance::GiveUpPort);
