@@ -18,4 +18,5 @@ mod site;
 mod standing;
 mod systemd_proxies;
 mod trial;
+mod unreached;
 mod watching;
