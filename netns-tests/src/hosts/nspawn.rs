@@ -487,13 +487,20 @@ impl Host {
     /// If it does not end in time.
     pub fn begin_reboot(&mut self) -> Result<(), Error> {
         self.run(["systemctl", "reboot"])?;
-        self.wait_until_down()?;
-        self.leader = Pid::from_raw(0);
-        Ok(())
+        self.wait_until_down()
+    }
+
+    /// Whether the host has ended, as it does for a reboot. [`Host::power_on`] boots it.
+    pub fn is_down(&mut self) -> bool {
+        let is_down = matches!(self.nspawn.try_wait(), Ok(Some(_)) | Err(_));
+        if is_down {
+            self.leader = Pid::from_raw(0);
+        }
+        is_down
     }
 
     fn wait_until_down(&mut self) -> Result<(), Error> {
-        let ended = wait_for(|| matches!(self.nspawn.try_wait(), Ok(Some(_)) | Err(_)));
+        let ended = wait_for(|| self.is_down());
         if ended { Ok(()) } else { io(format!("stop {}", self.name), Err(Errno::ETIMEDOUT)) }
     }
 

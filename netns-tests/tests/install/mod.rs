@@ -8,6 +8,7 @@ mod engines;
 mod kernels;
 mod migrate;
 mod package;
+mod patching;
 mod quick_start;
 mod reboots;
 mod recipes;
