@@ -136,7 +136,7 @@ impl World {
             Drops::Others => packet.port != Some(5000),
             Drops::Everything => true,
         };
-        let is_virtual = packet.target != self.config.nodes[owner].address;
+        let is_virtual = !self.has_own_address(owner, packet.target);
         let answer = match packet.port {
             None => Answer::Echo,
             Some(port) if is_virtual && self.clients_network.refuses[owner] => {
