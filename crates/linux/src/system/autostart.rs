@@ -1,7 +1,8 @@
-//! Whether systemd starts a unit at boot, as the links that `systemctl enable` makes show it.
+//! Whether systemd starts a unit at boot, as the links that `systemctl enable` makes and the
+//! administrator's own units show it.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::{file, image};
 
@@ -13,19 +14,68 @@ const DIRECTORIES: [&str; 4] = [
     "/lib/systemd/system",
     "/run/systemd/generator",
 ];
+/// The settings with which a unit starts others.
+const DEPENDENCIES: [&str; 4] = ["Wants", "Requires", "BindsTo", "Upholds"];
+/// Through how many units such a dependency is followed.
+const MAX_DEPTH: u8 = 4;
 
-/// Whether another unit has a link to this one, and it is not masked. This reads the disk.
+/// Whether a unit starts at boot. This reads the disk.
 pub fn is_enabled(unit: &str) -> bool {
-    let mask = fs::read_link(Path::new(DIRECTORIES[0]).join(unit));
+    starts(&DIRECTORIES.map(Path::new), unit, MAX_DEPTH)
+}
+
+/// It does if it is not masked, and another unit has a link to it, or starts and names it. Only units in
+/// the first of the `directories` are read, because those of packages do not name vipd.
+fn starts(directories: &[&Path], unit: &str, depth: u8) -> bool {
+    let mask = fs::read_link(directories[0].join(unit));
     if mask.is_ok_and(|target| target == Path::new("/dev/null")) {
         return false;
     }
 
-    let entries = DIRECTORIES.iter().flat_map(fs::read_dir).flatten().flatten();
-    let mut lists = entries.map(|entry| entry.path()).filter(|path| {
+    let mut lists = directories.iter().flat_map(|directory| entries(directory)).filter(|path| {
         path.extension().is_some_and(|ending| ending == "wants" || ending == "requires")
     });
-    lists.any(|list| list.join(unit).is_symlink())
+    if lists.any(|list| list.join(unit).is_symlink()) {
+        return true;
+    }
+
+    // As with a link, a target is taken to be reached.
+    let is_target =
+        |name: &str| Path::new(name).extension().is_some_and(|ending| ending == "target");
+    let runs = |other: &String| is_target(other) || starts(directories, other, depth - 1);
+    depth > 0 && units_that_start(directories[0], unit).iter().any(runs)
+}
+
+/// The units whose file or drop-ins in this directory start `unit`.
+fn units_that_start(directory: &Path, unit: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    for path in entries(directory) {
+        let Some(name) = path.file_name().and_then(|name| name.to_str()) else { continue };
+        let (other, files) = match name.strip_suffix(".d") {
+            Some(other) => (other, entries(&path).filter(|file| is_drop_in(file)).collect()),
+            None => (name, vec![path.clone()]),
+        };
+
+        let mut texts = files.iter().filter_map(|path| file::read_text(path, file::STATE).ok());
+        if other != unit && texts.any(|text| names_as_dependency(&text, unit)) {
+            found.push(other.to_owned());
+        }
+    }
+    found
+}
+
+fn is_drop_in(path: &Path) -> bool {
+    path.extension().is_some_and(|ending| ending == "conf")
+}
+
+fn names_as_dependency(text: &str, unit: &str) -> bool {
+    let settings = text.lines().filter_map(|line| line.split_once('='));
+    let mut dependencies = settings.filter(|(key, _)| DEPENDENCIES.contains(&key.trim()));
+    dependencies.any(|(_, units)| units.split_whitespace().any(|name| name == unit))
+}
+
+fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
 /// The packaged unit in which this process runs, if that is known not to start at boot.
@@ -36,4 +86,34 @@ pub fn own_unit_if_off() -> Option<&'static str> {
     let groups = file::read_text(Path::new("/proc/self/cgroup"), file::STATE).ok()?;
     let is_own = |unit: &&str| groups.lines().any(|line| line.rsplit('/').next() == Some(unit));
     OWN_UNITS.into_iter().find(is_own).filter(|unit| !is_enabled(unit))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn a_unit_that_another_one_wants_starts_if_that_one_does() {
+        let dir = std::env::temp_dir().join(format!("vipd-autostart-{}", std::process::id()));
+        let wants = dir.join("multi-user.target.wants");
+        fs::create_dir_all(&wants).unwrap();
+        fs::create_dir_all(dir.join("haproxy.service.d")).unwrap();
+        let is_enabled = || starts(&[&dir], "vipd.service", MAX_DEPTH);
+
+        let drop_in = dir.join("haproxy.service.d/vipd.conf");
+        fs::write(&drop_in, "[Unit]\nWants = network.target vipd.service\n").unwrap();
+        assert!(!is_enabled(), "HAProxy does not start");
+        symlink("/lib/systemd/system/haproxy.service", wants.join("haproxy.service")).unwrap();
+        assert!(is_enabled());
+
+        symlink("/dev/null", dir.join("vipd.service")).unwrap();
+        assert!(!is_enabled(), "it is masked");
+        fs::remove_file(dir.join("vipd.service")).unwrap();
+
+        fs::write(&drop_in, "[Unit]\nAfter=vipd.service\n#Wants=vipd.service\n").unwrap();
+        assert!(!is_enabled(), "an order starts nothing");
+        fs::remove_dir_all(&dir).unwrap();
+    }
 }
