@@ -127,6 +127,18 @@ pub(crate) async fn obstacles(config: Arc<Config>, me: usize) -> Vec<String> {
     found.into_iter().filter(|result| result.verdict == Verdict::Error).map(words).collect()
 }
 
+/// The first of those obstacles that is certain. A test that cannot run has not failed.
+pub(crate) async fn certain_obstacle(config: Arc<Config>, me: usize) -> Option<String> {
+    let local = config.on_node(me);
+    let tests = Preflight { config, member: Some(Member::Node(me)), purpose: Purpose::Apply };
+    let found = on_disk(move || Ok([tests.host(), tests.files(Rights::Daemon)].concat())).await?;
+
+    match found.into_iter().find(|result| result.verdict == Verdict::Error) {
+        Some(error) => Some(error.text),
+        None => systemd::unusable_unit(&local).await,
+    }
+}
+
 /// A result if this host, which is called `name`, is not in a file that seems to be meant for it.
 pub(crate) fn unknown_host(config: &Config, name: &str, is_installed: bool) -> Option<Diagnosis> {
     let own = config.voters().find(|voter| voter.addresses().any(vrf::is_on_interface));

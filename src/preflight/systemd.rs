@@ -40,6 +40,17 @@ pub(super) async fn run_tests(tests: &Preflight) -> Vec<Diagnosis> {
     found
 }
 
+/// The first proxy that vipd could not manage. If systemd does not answer, that shows nothing.
+pub(super) async fn unusable_unit(config: &Config) -> Option<String> {
+    for unit in units(config) {
+        match may_manage(unit).await {
+            Ok(()) | Err(Unmanageable::NoAnswer(_) | Unmanageable::NoHelper(_)) => {}
+            Err(why) => return Some(format!("vipd cannot start or stop {unit}: {why}")),
+        }
+    }
+    None
+}
+
 /// The units of the proxies and of the checks.
 fn watched_units(config: &Config) -> impl Iterator<Item = &str> {
     let mut all: BTreeSet<_> = units(config).collect();

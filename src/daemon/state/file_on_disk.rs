@@ -17,10 +17,13 @@ use vipd_linux::state::key_copies;
 use vipd_linux::system::{autostart, clock, file};
 
 use crate::cli::host_name;
+use crate::preflight;
 use crate::setup::load::{CONFIG_FILE, LoadError, keys, secrets};
 
 /// How often to look whether a file has changed.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// How often an edited file is tested against this host again, whose faults may have been repaired.
+const RETEST_INTERVAL: Duration = Duration::from_secs(15);
 
 /// What was loaded last.
 pub(crate) struct Version {
@@ -55,12 +58,21 @@ enum Difference {
     Edited,
     /// It was edited and has mistakes.
     Mistakes,
+    /// It was edited, and `vipctl apply` would refuse it for this host, for this reason.
+    Refused(String),
     /// The file of keys was edited, and has these now. They are unknown until root has copied it.
     Keys(Option<Vec<KeyId>>),
     /// The file of keys has none of the keys in force.
     OtherKeys,
     /// A file cannot be read or used, for this reason.
     Unusable(String),
+}
+
+/// The result of testing an edited file against this host.
+struct Test {
+    hash: u64,
+    at: Instant,
+    obstacle: Option<String>,
 }
 
 /// What a configuration file says; `None` if it has mistakes.
@@ -89,18 +101,48 @@ impl FileOnDisk {
     /// Compares the files regularly. It never ends.
     pub(crate) async fn watch(&self) {
         let mut file = CachedFile::new(self.path.clone());
+        let mut tested = None;
         loop {
             if let Ok(content) = file.get(read).await {
+                let refusal =
+                    self.refusal(content.as_ref().ok().and_then(Option::as_ref), &mut tested).await;
+
                 let (path, host) = (self.path.clone(), self.host.clone());
                 let look =
                     move || (next_start(&path, &host, content), autostart::own_unit_if_off());
                 if let Ok((next, unit)) = tokio::task::spawn_blocking(look).await {
-                    self.compare(next);
+                    self.compare(next.and_then(|next| refusal.map_or(Ok(next), Err)));
                     update(&self.not_enabled, unit);
                 }
             }
             clock::next_period(INTERVAL).await;
         }
+    }
+
+    /// Whether the file on disk is an edited one that `vipctl apply` would refuse for this host.
+    async fn refusal(
+        &self,
+        config: Option<&Arc<Config>>,
+        last: &mut Option<Test>,
+    ) -> Option<Difference> {
+        let config = config.filter(|config| config.file_hash() != lock(&self.loaded).hash)?;
+        let Ok(Member::Node(me)) = config.find(&self.host) else { return None };
+
+        let hash = config.file_hash();
+        let is_current =
+            |test: &Test| test.hash == hash && clock::now() < test.at + RETEST_INTERVAL;
+        if !last.as_ref().is_some_and(is_current) {
+            let at = clock::now();
+            *last = Some(Test {
+                hash,
+                at,
+                obstacle: preflight::certain_obstacle(Arc::clone(config), me).await,
+            });
+        }
+
+        // It may have been loaded meanwhile.
+        let obstacle = last.as_ref()?.obstacle.clone().filter(|_| hash != lock(&self.loaded).hash);
+        obstacle.map(Difference::Refused)
     }
 
     fn compare(&self, next: Result<Version, Difference>) {
@@ -136,6 +178,7 @@ impl FileOnDisk {
         let fact = match &difference {
             Difference::Edited => message::File::Edited(&self.path),
             Difference::Mistakes => message::File::Mistakes(&self.path),
+            Difference::Refused(why) => message::File::NotForThisHost { path: &self.path, why },
             Difference::Keys(_) if lost.is_empty() => message::File::KeysEdited(&secret),
             Difference::Keys(_) => message::File::KeysOfNobody { path: &secret, hosts: &lost },
             Difference::OtherKeys => message::File::OtherKeys(&secret),

@@ -254,6 +254,7 @@ const STAYS: &str = "The previous configuration is in force";
 pub enum File<'a> {
     Edited(&'a Path),
     Mistakes(&'a Path),
+    NotForThisHost { path: &'a Path, why: &'a str },
     KeysEdited(&'a Path),
     OtherKeys(&'a Path),
     KeysOfNobody { path: &'a Path, hosts: &'a [&'a str] },
@@ -281,6 +282,12 @@ impl From<File<'_>> for Words {
                 format!("{} was edited and has mistakes", path.display()),
                 format!("{STAYS}, but vipd would not start again"),
                 CORRECT,
+            ),
+            File::NotForThisHost { path, why } => warn(
+                Name::FileNotLoaded,
+                format!("{} was edited, and does not work on this host: {why}", path.display()),
+                format!("{STAYS}, but the next start of vipd reads the new file"),
+                "Run `vipctl check`, correct the file, then run `vipctl apply`",
             ),
             File::KeysEdited(path) => info(
                 Name::FileNotLoaded,
