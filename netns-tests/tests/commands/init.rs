@@ -71,6 +71,11 @@ fn init_watches_what_runs_on_the_host() -> Result {
     machine.sh("usermod -a -G haproxy vipd");
     let socket = "\nhaproxy = \"/run/haproxy/admin.sock\"";
     assert!(!init(&machine, "", &[socket, "\nport = 80", "passes"]).contains("warning"));
+    frontend("bind :80\nbackend far\nsource 192.168.34.85");
+    init(&machine, "", &["admin.sock\"\neffect = \"warn\"", "as its `source`", "\ntest-port = 80"]);
+    assert!(!machine.sh("vipctl doctor || true").contains("`source`"));
+    machine
+        .sh("sed -i /^effect/d /etc/vipd/vipd.toml; (vipctl doctor || true) | grep -q '`source`'");
     frontend("bind 192.168.34.85:5000");
     init(&machine, "", &[socket, "run = \"active\"", "systemctl disable haproxy"]);
     machine.sh("systemctl stop haproxy; cp /root/stock /etc/haproxy/haproxy.cfg");
@@ -87,6 +92,9 @@ fn init_watches_what_runs_on_the_host() -> Result {
     init(&machine, "--proxy unbound", &["interface-automatic: yes"]);
     serve(&machine, "own", "127.0.0.1", 81);
     init(&machine, "--proxy own", &["echo 'unit own.service'", "listens only on 127.0.0.1:81"]);
+    serve(&machine, "single", "192.168.34.132", 445);
+    init(&machine, "--proxy single", &["listens only on 192.168.34.132:445", "\nport = 445"]);
+    assert!(machine.sh("vipctl doctor || true").contains("single.service listens only on"));
 
     serve(&machine, "patroni", "192.168.34.132", 8009);
     let check = "[\"http://192.168.34.133:8009\"]\neffect = \"require\"\nnodes = [\"hap2\"]";

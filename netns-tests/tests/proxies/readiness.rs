@@ -67,6 +67,22 @@ fn a_host_that_would_not_be_back_after_a_reboot_is_not_safe() -> Result {
             "mistakes",
             "sed -i /oops/d vipd.toml; vipctl reload",
         ),
+        (
+            "cp vipd.toml /root/right; sed -i s/34.133/34.199/ vipd.toml",
+            "does not have its address",
+            "cat /root/right >vipd.toml",
+        ),
+        (
+            "sed -i s/nginx.service/caddy.service/ vipd.toml",
+            "cannot start or stop caddy",
+            "cat /root/right >vipd.toml",
+        ),
+        (
+            "systemctl disable vipd",
+            "is not enabled",
+            "mkdir -p /etc/systemd/system/nginx.service.d
+             printf '[Unit]\\nWants=vipd.service\\n' >/etc/systemd/system/nginx.service.d/vipd.conf",
+        ),
         ("chmod o+r secret", "next start would fail", "chmod o= secret"),
     ] {
         second.sh(&format!("cd /etc/vipd; {fault}"));

@@ -238,6 +238,7 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
         results.extend(proxy_check::nothing_watched(config));
         results.extend(nobody_told(config));
         results.extend(untested_proxy(config).await);
+        results.extend(proxy_check::unlike_on_backups(config).await);
         results.extend(blind_pair(config, host.name));
         results.extend(drain::run_tests(config, host.status.is_some()).await);
         results.extend(routed::run_tests(config, host.status).await);

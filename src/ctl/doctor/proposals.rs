@@ -96,26 +96,35 @@ pub(crate) async fn propose(service: &Service, address: IpAddr) -> Vec<Proposal>
 
 async fn of_proxy(service: &Service, address: IpAddr) -> Vec<Proposal> {
     let mut found = Vec::new();
-    if let Some(socket) = service.files.socket.as_deref().map(Proposal::haproxy)
+    let only_warns = service.needs_as_source(address);
+    if let Some(mut socket) = service.files.socket.as_deref().map(Proposal::haproxy)
         && (!service.is_running || socket.passes().await)
     {
+        if only_warns {
+            socket.keys += "\neffect = \"warn\"";
+        }
         found.push(socket);
     }
+    let finds_hang = !found.is_empty() && !only_warns;
 
     let mut all = service.addresses(address);
-    if all.is_empty() && !found.is_empty() {
+    if all.is_empty() && finds_hang {
         return found;
     }
 
     all.sort_by_key(|at| (at.ip().is_loopback(), !is_web_port(at), at.port()));
     let is_public = |at: &&SocketAddr| at.ip().is_unspecified() || at.ip() == address;
-    let of_clients = all.iter().filter(is_public).filter(|at| !service.is_side_page(at.port()));
+    // A service that binds single addresses gets its port all the same, so that the probe sees it refuse.
+    let has_public = all.iter().any(|at| is_public(&at));
+    let is_meant =
+        |at: &&SocketAddr| if has_public { is_public(at) } else { !at.ip().is_loopback() };
+    let of_clients = all.iter().filter(is_meant).filter(|at| !service.is_side_page(at.port()));
     // Beside HTTPS, port 80 usually only redirects.
     let merit = |at: &&SocketAddr| (!takes_clients_of(address, **at), at.port() != 443);
     let port = of_clients.min_by_key(merit).map(SocketAddr::port);
 
     let mut what = UnitProgress { unit: service.unit.clone(), port, test_port: None };
-    if found.is_empty() {
+    if !finds_hang {
         let is_harmless =
             |at: &&SocketAddr| local(**at).ip().is_loopback() && service.answers_on(at.port());
         what.test_port = all.iter().find(is_harmless).map(SocketAddr::port);

@@ -1,8 +1,9 @@
-//! Finds services that no check tests.
+//! Finds services that no check tests, or that differ between the holder and a backup.
 
 use std::fmt::Write as _;
 
-use vipd_formats::config::{Check, Config, Group, On, Probe};
+use vipd_formats::config::{Check, Config, Effect, Group, On, Probe, Proxy, Run};
+use vipd_formats::types::Family;
 use vipd_linux::net::sockdiag;
 use vipd_linux::process::root::list::List;
 
@@ -67,6 +68,65 @@ pub async fn untested_proxy(config: &Config) -> Option<Diagnosis> {
     );
     let fix = format!("add a check of the proxy to the file on all hosts, and reload:\n{lines}");
     Some(Diagnosis::new("check", Verdict::Warning, text).fix(fix))
+}
+
+/// Warnings for the proxies that run on every host, but would not work there as they do on the holder.
+pub(super) async fn unlike_on_backups(config: &Config) -> Vec<Diagnosis> {
+    let mut found = Vec::new();
+    for group in &config.groups {
+        let on_every_host = group.proxy.as_ref().filter(|proxy| proxy.run == Run::Always);
+        let Some(unit) = on_every_host.and_then(Proxy::unit) else { continue };
+
+        let service = Service::named(unit).await;
+        found.extend(floating_source(config, group, &service));
+        found.extend(single_addresses(config, group, &service));
+    }
+    found
+}
+
+fn floating_source(config: &Config, group: &Group, service: &Service) -> Option<Diagnosis> {
+    let source = group
+        .addresses
+        .iter()
+        .map(|address| address.ip)
+        .find(|ip| service.files.sources.contains(ip))?;
+    let counts = |check: &&Check| {
+        matches!(check.what, Probe::Haproxy { .. }) && check.effect != Effect::Warn
+    };
+    let check = config.checks_of(&group.name).find(counts)?;
+
+    let text = format!(
+        "HAProxy has {source} as its `source`, so a backup reaches none of those servers. It is then never ready, \
+         and may not replace a holder that fails a check"
+    );
+    let fix =
+        format!("write `effect = \"warn\"` in the check {}, and run `vipctl apply`", check.name);
+    Some(Diagnosis::new("proxy", Verdict::Warning, text).fix(fix))
+}
+
+fn single_addresses(config: &Config, group: &Group, service: &Service) -> Option<Diagnosis> {
+    // A hook may restart the service once the address has arrived.
+    if config.hooks.iter().any(|hook| hook.is_about(&group.name) && hook.may_start_service()) {
+        return None;
+    }
+
+    let addresses: Vec<_> =
+        group.addresses.iter().filter(|a| !a.derived).map(|address| address.ip).collect();
+    let first = *addresses.first()?;
+    let text = if addresses.iter().all(|ip| service.why_unreachable(*ip).is_some()) {
+        service.why_unreachable(first)?
+    } else if service.has_bound_by_chance(first) {
+        format!(
+            "{} listens on {first} only because this host had that address when it started, so clients would be \
+             refused after a move",
+            service.unit
+        )
+    } else {
+        return None;
+    };
+
+    let fix = format!("let it listen on all addresses of {}, on every host", Family::of(first));
+    Some(Diagnosis::new("proxy", Verdict::Warning, text).fix(fix))
 }
 
 /// The lines that let vipd watch a proxy that runs here, for the first group that has none.

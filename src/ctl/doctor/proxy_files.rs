@@ -1,6 +1,7 @@
 //! What the configuration of a well-known proxy says about how to reach it.
 
 use std::io::ErrorKind;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use vipd_formats::config::Product;
@@ -24,6 +25,8 @@ pub(crate) struct ProxyFiles {
     pub(crate) socket: Option<String>,
     /// One that it may not use.
     pub(crate) closed_socket: Option<String>,
+    /// The addresses from which HAProxy connects to its servers.
+    pub(crate) sources: Vec<IpAddr>,
     /// HAProxy's first file.
     pub(crate) main: Option<PathBuf>,
     /// Whether UDP answers from a wildcard address would carry the host's own address.
@@ -77,6 +80,7 @@ impl ProxyFiles {
         let socket = sockets.iter().find(|socket| is_usable(socket));
         Self {
             binds: lint::haproxy_binds(&text),
+            sources: lint::haproxy_sources(&text),
             socket: socket.map(|socket| socket.path.clone()),
             closed_socket: sockets.first().filter(|_| socket.is_none()).map(|s| s.path.clone()),
             main: paths.iter().find(|path| path.is_file()).cloned(),

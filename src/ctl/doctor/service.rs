@@ -62,6 +62,45 @@ impl Service {
         all.into_iter().collect()
     }
 
+    /// Whether it is an HAProxy that reaches its servers only while its host has `address`, although it also
+    /// runs on the backups.
+    pub(crate) fn needs_as_source(&self, address: IpAddr) -> bool {
+        self.files.sources.contains(&address) && !self.needs(address)
+    }
+
+    /// A warning if it listens only on other addresses than `address`.
+    pub(crate) fn why_unreachable(&self, address: IpAddr) -> Option<String> {
+        let all = self.addresses(address);
+        let is_reached = |at: &SocketAddr| {
+            let follows = self.follows_addresses() && !at.ip().is_loopback();
+            follows || takes_clients_of(address, *at)
+        };
+        if all.is_empty() || all.iter().any(is_reached) {
+            return None;
+        }
+
+        let list: Vec<_> = all.iter().map(ToString::to_string).collect();
+        Some(format!(
+            "{} listens only on {}, so clients cannot reach it at {address}",
+            self.unit,
+            list.join(", ")
+        ))
+    }
+
+    /// Whether it listens on `address` only because this host had that when it started, as a service does
+    /// that binds each address of an interface.
+    pub(crate) fn has_bound_by_chance(&self, address: IpAddr) -> bool {
+        let is_written = self.files.binds.iter().any(|bind| bind.address.ip() == address);
+        let has_own_too = |floating: &SocketAddr| {
+            let mut others = self.listeners.iter().filter(|at| at.port() == floating.port());
+            others
+                .any(|at| at.ip() != address && !at.ip().is_loopback() && !at.ip().is_unspecified())
+        };
+
+        let mut floating = self.listeners.iter().filter(|at| at.ip() == address);
+        !is_written && self.needs(address) && floating.any(has_own_too)
+    }
+
     /// Whether this port has only a page beside the service, such as statistics.
     pub(crate) fn is_side_page(&self, port: u16) -> bool {
         let mut binds =

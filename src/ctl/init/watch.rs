@@ -13,7 +13,7 @@ use vipd_linux::system::image;
 use crate::ctl::doctor::proposals::{Proposal, is_web_port, local, propose};
 use crate::ctl::doctor::proxy_check::ADVICE;
 use crate::ctl::doctor::proxy_files::HAPROXY_FILE;
-use crate::ctl::doctor::service::{Service, listeners_of_patroni, takes_clients_of};
+use crate::ctl::doctor::service::{Service, listeners_of_patroni};
 
 const AGAIN: &str = "stop vipd if it runs, remove vipd.toml, and run `vipctl init` again";
 
@@ -149,6 +149,14 @@ async fn proxy(service: &Service, address: IpAddr) -> Watch {
         watch.say(&format!("It checks that {condition}. {tried}"));
     }
 
+    if service.needs_as_source(address)
+        && checks.iter().any(|check| matches!(check.probe, Probe::Haproxy { .. }))
+    {
+        watch.say(&format!(
+            "note: HAProxy has {address} as its `source`, so it reaches those servers only on the holder. Its \
+             `haproxy` check therefore only warns, and a host without servers keeps the address."
+        ));
+    }
     if let Some(port) = checks.iter().find_map(|check| check.probe.client_port()) {
         watch.say(&format!(
             "It watches port {port}. If your clients use another one, change that in the check."
@@ -219,19 +227,10 @@ fn obstacles(service: &Service, address: IpAddr) -> Vec<String> {
             "vipd may not start {unit} yet. On every host, run:\n  echo 'unit {unit}' >>{OWN_FILE}"
         ));
     }
-    let all = service.addresses(address);
-    let is_reached = |at: &SocketAddr| {
-        let follows = service.follows_addresses() && !at.ip().is_loopback();
-        follows || takes_clients_of(address, *at)
-    };
-    if !all.is_empty() && !all.iter().any(is_reached) {
-        found.push(format!(
-            "{unit} listens only on {}, so clients cannot reach it at {address}. Let it listen on \
-             all addresses of {}.",
-            listed(&all),
-            Family::of(address)
-        ));
+    if let Some(why) = service.why_unreachable(address) {
+        found.push(format!("{why}. Let it listen on all addresses of {}.", Family::of(address)));
     }
+    let all = service.addresses(address);
     if service.files.loses_source && !all.iter().any(|at| at.ip() == address) {
         found.push(format!(
             "{unit} would not answer from {address} over UDP, so clients would get no answer. Add \

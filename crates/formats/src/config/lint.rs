@@ -88,6 +88,25 @@ pub fn haproxy_sockets(text: &str) -> Vec<AdminSocket> {
     text.lines().filter_map(socket).collect()
 }
 
+/// The addresses from which HAProxy connects to its servers, and so also checks them.
+pub fn haproxy_sources(text: &str) -> Vec<IpAddr> {
+    let source = |line| {
+        let words = bare_words(line);
+        let options = match words.as_slice() {
+            all @ ["source", ..] => all,
+            ["default-server", options @ ..] | ["server" | "server-template", _, options @ ..] => {
+                options
+            }
+            _ => return None,
+        };
+
+        let value = options.iter().skip_while(|word| **word != "source").nth(1)?;
+        let address = value.rsplit('@').next()?;
+        address.trim_matches(['[', ']']).parse().ok().or_else(|| bound(address))
+    };
+    text.lines().filter_map(source).collect()
+}
+
 /// The lowest limit of clients in HAProxy's configuration that the kernel does not show. The
 /// `maxconn` of a frontend is also the length of its accept queue, unless `backlog` sets another.
 pub fn haproxy_limit(text: &str) -> Option<usize> {
@@ -371,6 +390,15 @@ fn words(line: &str, start: usize) -> Vec<(Span, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_sources_of_haproxy_are_found() {
+        let text = "defaults\n source 192.0.2.1\n # source 192.0.2.9\nbackend a\n balance source\n\
+                    source ipv4@192.0.2.2:0 interface eth0\n default-server check source 192.0.2.3\n\
+                    server source 192.0.2.9:80 source 192.0.2.4:2000-3000\n server b b:80 source 2001:db8::5";
+        let found: Vec<_> = haproxy_sources(text).iter().map(IpAddr::to_string).collect();
+        assert_eq!(found, ["192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4", "2001:db8::5"]);
+    }
 
     #[test]
     fn a_proxy_needs_a_check_that_connects_to_it() {
