@@ -124,8 +124,10 @@ impl CheckState {
             self.lost_backends_since = now;
         }
 
-        let cannot_run = result.verdict.is_none() && result.sign != Some(Sign::NotCheckedYet);
-        if result.passed == Some(true) || cannot_run {
+        // Just after a reload, HAProxy knows nothing about its servers.
+        let is_informed = result.sign != Some(Sign::NotCheckedYet);
+        let cannot_run = result.verdict.is_none();
+        if is_informed && (result.passed == Some(true) || cannot_run) {
             self.working_backends.clone_from(&result.working_backends);
         }
     }
