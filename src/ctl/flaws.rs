@@ -23,7 +23,7 @@ fn flaws(status: &Status, group: &GroupStatus) -> Vec<String> {
 
     let holders = group.candidates.iter().filter(|node| node.holds);
     let unready =
-        holders.map(|node| status.readiness(group, node)).filter(|found| found.ready != Ready::Yes);
+        holders.map(|node| status.readiness(group, node)).filter(|found| found.ready == Ready::No);
     unready
         .map(|found| format!("clients of {} may not be served: {}", group.name, found.why))
         .collect()
