@@ -220,8 +220,9 @@ impl Incident {
             |concern: &Concern| !concern.urgency.needs_own_alert() || self.was_told(concern);
         let has_concern = self.concerns.iter().any(|(concern, _)| counts(concern));
         // No node would follow the all-clear of a witness with another one when a missing host is back.
+        let is_missing = |state: HostState| state.is_gone() || state == HostState::NotReady;
         let misses_host = poll.details.role == Role::VotesOnly
-            && poll.summary.hosts.iter().any(|host| host.state.is_gone());
+            && poll.summary.hosts.iter().any(|host| is_missing(host.state));
         if has_concern || misses_host || poll.group.state == State::NotServed {
             self.calm_since = None;
         } else {
