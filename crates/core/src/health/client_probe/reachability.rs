@@ -64,6 +64,14 @@ struct Suspicion {
     certain_at: Option<Instant>,
 }
 
+/// Nothing has shown that the last fault is repaired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Doubt {
+    /// The own address of this host has replied throughout that fault.
+    OfFloatingAddress,
+    OfHost,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Reachability {
     suspicion: Option<Suspicion>,
@@ -77,10 +85,7 @@ pub(super) struct Reachability {
     fault: Option<Fault>,
     /// When the last fault began, and how many came shortly before it.
     last_fault: Option<(Instant, u32)>,
-    /// Nothing has shown that the last fault is repaired.
-    is_in_doubt: bool,
-    /// The own address of this host has replied throughout that fault.
-    is_of_address_only: bool,
+    doubt: Option<Doubt>,
     /// The last fault was one of the whole link, so its repair can be seen.
     was_isolated: bool,
     isolated_since: Option<Instant>,
@@ -139,7 +144,7 @@ impl Reachability {
 
     fn end_fault(&mut self) {
         self.fault = None;
-        self.is_in_doubt = false;
+        self.doubt = None;
     }
 
     /// Takes the sightings of the current holder, which may be this host.
@@ -166,7 +171,9 @@ impl Reachability {
 
         let pause = self.pause();
         if let Some(fault) = &mut self.fault {
-            self.is_of_address_only &= situation.replies_at_own_address;
+            if !situation.replies_at_own_address {
+                self.doubt = Some(Doubt::OfHost);
+            }
 
             // While the next holder does not answer either, all hosts may share the cause. Then each
             // is tried only once.
@@ -182,8 +189,8 @@ impl Reachability {
         ClientLimits {
             flaw: if is_port_gone { Some(Standing::PortGone) } else { None },
             fault: self.fault.as_ref().map(|fault| &fault.found).or(self.cut_off.as_ref()).cloned(),
-            hold: if self.is_in_doubt { Some(Hold::InDoubt) } else { unheard },
-            has_failed_address: self.is_in_doubt && self.is_of_address_only,
+            hold: if self.doubt.is_some() { Some(Hold::InDoubt) } else { unheard },
+            has_failed_address: self.doubt == Some(Doubt::OfFloatingAddress),
             ..ClientLimits::default()
         }
     }
@@ -275,8 +282,7 @@ impl Reachability {
         self.last_fault = Some((now, relapse.map_or(0, |(_, relapses)| relapses + 1)));
 
         self.fault = Some(Fault { found, reach, ends_at: now + self.pause() });
-        self.is_in_doubt = true;
-        self.is_of_address_only = true;
+        self.doubt = Some(Doubt::OfFloatingAddress);
         self.was_isolated = false;
     }
 
