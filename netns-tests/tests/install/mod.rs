@@ -1,6 +1,7 @@
 //! Packages, platforms, upgrades, and the commands of the manual.
 
 mod arm64;
+mod boot_times;
 mod containers;
 mod distributions;
 mod documents;
