@@ -30,6 +30,8 @@ pub enum Drops {
     Arp,
     Tcp,
     Port(u16),
+    /// The same, but it answers with a reset.
+    WithReset(u16),
     /// All but the port of the service.
     Others,
     /// Ping and TCP, also for its own address, but only from the other hosts.
@@ -127,7 +129,7 @@ impl World {
         }
 
         let is_dropped = match self.clients_network.firewalls[owner] {
-            Drops::Nothing | Drops::Arp => false,
+            Drops::Nothing | Drops::Arp | Drops::WithReset(_) => false,
             Drops::Addresses => packet.target != self.config.nodes[owner].address,
             Drops::Address(ip) => packet.target == ip,
             Drops::Ping => packet.port.is_none(),
@@ -140,6 +142,9 @@ impl World {
         let answer = match packet.port {
             None => Answer::Echo,
             Some(port) if is_virtual && self.clients_network.refuses[owner] => {
+                Answer::Refused(port)
+            }
+            Some(port) if self.clients_network.firewalls[owner] == Drops::WithReset(port) => {
                 Answer::Refused(port)
             }
             Some(80) if self.is_proxy_listening(owner) => Answer::Accepted(80),

@@ -586,8 +586,8 @@ impl ClientProbe {
                 let port = probe.lookout.port();
                 situation.is_port_closed_elsewhere =
                     port.is_some_and(|port| probe.comparison.is_closed_elsewhere(port));
-                situation.replies_at_own_address =
-                    port.and_then(|port| probe.comparison.reply(me, port)) > Some(Reply::Nothing);
+                situation.accepts_at_own_address =
+                    port.and_then(|port| probe.comparison.reply(me, port)) == Some(Reply::Accepted);
 
                 let mut limits = probe.reachability.update(now, (group, port), &all, &situation);
                 if let Some(address) = probe.reachability.take_watch(now).zip(port) {

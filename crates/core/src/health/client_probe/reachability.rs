@@ -44,8 +44,8 @@ pub(super) struct Situation<'a> {
     pub(super) patience: Duration,
     /// The service's port has fallen silent on all other nodes.
     pub(super) is_port_closed_elsewhere: bool,
-    /// It replies to them at the own address of this host.
-    pub(super) replies_at_own_address: bool,
+    /// It accepts their connections at the own address of this host.
+    pub(super) accepts_at_own_address: bool,
 }
 
 /// The backups agreed that this host did not answer.
@@ -67,7 +67,7 @@ struct Suspicion {
 /// Nothing has shown that the last fault is repaired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Doubt {
-    /// The own address of this host has replied throughout that fault.
+    /// The own address of this host has accepted connections throughout that fault.
     OfFloatingAddress,
     OfHost,
 }
@@ -171,7 +171,7 @@ impl Reachability {
 
         let pause = self.pause();
         if let Some(fault) = &mut self.fault {
-            if !situation.replies_at_own_address {
+            if !situation.accepts_at_own_address {
                 self.doubt = Some(Doubt::OfHost);
             }
 

@@ -90,7 +90,7 @@ fn ports_closed(node: &str, ports: &[u16], reply: Reply, open_on: &str, holds: b
     let noun = if ports.len() == 1 { "port" } else { "ports" };
     let ports = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
     let effect = if holds {
-        "Clients probably cannot connect there, and nothing moves for that".to_owned()
+        "Clients probably cannot connect there".to_owned()
     } else {
         format!("If {node} takes over, clients cannot connect there")
     };

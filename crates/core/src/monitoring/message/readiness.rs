@@ -18,7 +18,10 @@ impl From<Unready<'_>> for Words {
                 Name::BackendDown,
                 why_not_ready(node, unmet),
                 format!("If {node} takes over, their clients get errors or a backup server"),
-                format!("Repair those servers, or the way from {node} to them"),
+                format!(
+                    "Repair those servers, or the way from {node} to them. If they are meant for one host \
+                     only, give the `haproxy` check `effect = \"warn\"`"
+                ),
             )
             .about(node),
             Unready::NoListener { node, unmet } => warn(

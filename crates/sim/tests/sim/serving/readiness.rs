@@ -316,10 +316,12 @@ fn a_host_on_which_only_the_floating_address_has_failed_is_not_ready_until_a_cle
 
 #[test]
 fn a_host_whose_port_was_closed_on_all_addresses_is_ready_once_it_answers_again() {
-    for closed_for in [7 * S, 60 * S] {
+    for (rule, closed_for) in
+        [(Drops::Port(80), 7 * S), (Drops::Port(80), 60 * S), (Drops::WithReset(80), 15 * S)]
+    {
         for mut story in clusters("nginx", PROGRESS) {
             story.pass(20 * S);
-            story.world.clients_network.firewalls[0] = Drops::Port(80);
+            story.world.clients_network.firewalls[0] = rule;
             story.pass(closed_for);
             assert_ne!(story.used(), 0);
 
