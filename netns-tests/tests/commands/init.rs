@@ -94,7 +94,8 @@ fn init_watches_what_runs_on_the_host() -> Result {
     init(&machine, "--proxy own", &["echo 'unit own.service'", "listens only on 127.0.0.1:81"]);
     serve(&machine, "single", "192.168.34.132", 445);
     init(&machine, "--proxy single", &["listens only on 192.168.34.132:445", "\nport = 445"]);
-    assert!(machine.sh("vipctl doctor || true").contains("single.service listens only on"));
+    let diagnosis = machine.sh("vipctl doctor || true");
+    assert!(diagnosis.contains("single.service listens only on"), "{diagnosis}");
 
     serve(&machine, "patroni", "192.168.34.132", 8009);
     let check = "[\"http://192.168.34.133:8009\"]\neffect = \"require\"\nnodes = [\"hap2\"]";

@@ -10,6 +10,7 @@ use vipd_formats::config::Product;
 use vipd_linux::net::local::is_here;
 use vipd_linux::net::sockdiag;
 use vipd_linux::process::program::systemctl;
+use vipd_linux::system::cgroup::Cgroup;
 
 use super::proxy_files::{PROPERTIES, ProxyFiles};
 
@@ -177,7 +178,16 @@ fn listeners() -> impl Iterator<Item = (SocketAddr, u32)> {
 }
 
 fn listeners_of_unit(unit: &str) -> Vec<SocketAddr> {
-    listeners_of("cgroup", |text| text.split(['/', '\n']).any(|part| part == unit))
+    let of_processes =
+        listeners_of("cgroup", |text| text.split(['/', '\n']).any(|part| part == unit));
+    if !of_processes.is_empty() {
+        return of_processes;
+    }
+
+    // `doctor` has given up root's rights, but the kernel tells anybody in which unit a socket was opened.
+    let Ok(cgroup) = Cgroup::of_unit(unit) else { return Vec::new() };
+    let all = sockdiag::proxy::listeners().unwrap_or_default();
+    all.iter().filter(|one| one.cgroup == Some(cgroup.id)).map(|one| one.address).collect()
 }
 
 /// Where Patroni listens, however it was started.
