@@ -1,5 +1,6 @@
 //! When the recovery of a host counts for its rank.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use vipd_formats::types::Instant;
@@ -16,8 +17,8 @@ const PAUSES_UNTIL_FORGIVEN: u32 = 8;
 pub(crate) struct FlapDamping {
     /// The penalty in force for other nodes.
     penalty: u8,
-    /// When the lower penalty will count.
-    recovers_at: Option<Instant>,
+    /// From when the penalty became lower until that will count.
+    recovery: Option<Range<Instant>>,
     /// When a lower penalty last took effect.
     recovered: Option<Instant>,
     relapses: u32,
@@ -39,10 +40,10 @@ impl FlapDamping {
                 self.relapses = (self.relapses + 1).min(MAX_DOUBLINGS);
             }
             self.penalty = penalty;
-            self.recovers_at = None;
-        } else if now >= *self.recovers_at.get_or_insert(now + paused) {
+            self.recovery = None;
+        } else if now >= self.recovery.get_or_insert(now..now + paused).end {
             self.penalty = penalty;
-            self.recovers_at = None;
+            self.recovery = None;
             self.recovered = Some(now);
         }
     }
@@ -50,11 +51,11 @@ impl FlapDamping {
     /// The holder is less healthy than this host. Makes a recovery count once it has lasted for
     /// `wait`, in which the holder would also have recovered from a shared failure. If the failure
     /// follows the addresses from host to host, each further round takes twice as long, up to the pause.
-    pub(crate) fn hasten(&mut self, now: Instant, wait: Duration, pause: Duration) {
-        let Some(at) = self.recovers_at else { return };
+    pub(crate) fn hasten(&mut self, now: Instant, wait: Duration) {
+        let Some(recovery) = &mut self.recovery else { return };
         let wait = wait * 2_u32.pow(self.rounds.saturating_sub(1).min(2 * MAX_DOUBLINGS));
-        if now >= at.before(self.pause(pause)) + wait {
-            self.recovers_at = Some(now);
+        if now >= recovery.start + wait {
+            recovery.end = now;
         }
     }
 
@@ -73,7 +74,7 @@ impl FlapDamping {
     }
 
     pub(crate) fn recovers_at(&self) -> Option<Instant> {
-        self.recovers_at
+        self.recovery.as_ref().map(|recovery| recovery.end)
     }
 
     pub(crate) fn relapses(&self) -> u32 {
@@ -106,6 +107,17 @@ mod tests {
         assert_eq!((flap_damping.penalty(), flap_damping.recovers_at()), (30, Some(at(6))));
         flap_damping.update(at(6), 0, 4 * S);
         assert_eq!((flap_damping.penalty(), flap_damping.recovers_at()), (0, None));
+    }
+
+    #[test]
+    fn a_new_file_with_a_shorter_pause_does_not_delay_a_failover() {
+        let mut flap_damping = FlapDamping::default();
+        flap_damping.update(at(1), Rank::UNFIT, 16 * S);
+        flap_damping.update(at(2), 0, 16 * S);
+
+        flap_damping.hasten(at(4), S);
+        flap_damping.update(at(4), 0, 4 * S);
+        assert_eq!(flap_damping.penalty(), 0);
     }
 
     #[test]

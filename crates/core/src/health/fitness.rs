@@ -150,7 +150,7 @@ impl Fitness {
             // The holder brakes such a failure, so this host need not hold back.
             self.flap_damping.count_round(false);
         }
-        self.flap_damping.hasten(now, wait, self.recovery_delay);
+        self.flap_damping.hasten(now, wait);
         self.flap_damping.update(now, penalty, self.recovery_delay);
     }
 
