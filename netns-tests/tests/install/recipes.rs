@@ -112,9 +112,16 @@ impl Cluster {
     fn wait_served_by(&self, host: usize, addresses: &[IpAddr]) -> Result {
         for &address in addresses {
             let what = format!("an answer by {} at {address}", self.hosts[host].name());
-            wait_until(&what, MOVE_TIMEOUT, || Ok(self.responder(address)? == Some(host)))?;
+            wait_until(&what, MOVE_TIMEOUT, || Ok(self.responder(address)? == Some(host)))
+                .inspect_err(|_| self.print_journals())?;
         }
         Ok(())
+    }
+
+    fn print_journals(&self) {
+        for machine in &self.machines {
+            println!("{}", machine.sh("journalctl -u vipd -n 40 -o short-precise"));
+        }
     }
 
     /// Stops nginx on one host of a pair until the other one serves these addresses.
@@ -217,6 +224,7 @@ fn backup_gets_its_challenge_and_warns_of_its_certificate(pair: &Cluster) -> Res
 
     // A check that only warns leaves the backup ready.
     wait_status(holder, "Safe if")?;
+    backup.sh("rm /etc/nginx/conf.d/certbot.conf");
     renew_certificate(backup, 90);
     pair.wait_ok_and_safe()
 }

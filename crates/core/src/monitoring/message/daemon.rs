@@ -285,7 +285,7 @@ impl From<File<'_>> for Words {
             ),
             File::NotForThisHost { path, why } => warn(
                 Name::FileNotLoaded,
-                format!("{} was edited, and does not work on this host: {why}", path.display()),
+                format!("{} was edited and is wrong: {why}", path.display()),
                 format!("{STAYS}, but the next start of vipd reads the new file"),
                 "Run `vipctl check`, correct the file, then run `vipctl apply`",
             ),
