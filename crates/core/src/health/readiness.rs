@@ -32,6 +32,8 @@ pub(crate) enum Requirement {
     Health,
     /// Its proxy runs.
     Proxy,
+    /// After repeated failures, its proxy has run for some time.
+    Stability,
     /// Its checks have passed with that proxy.
     Checks,
     /// Its HAProxy has checked the servers, and has one up if another host has.
@@ -52,6 +54,7 @@ named!(Requirement {
     "contact" => Contact,
     "health" => Health,
     "proxy" => Proxy,
+    "stability" => Stability,
     "checks" => Checks,
     "servers" => Servers,
     "backends" => Backends,
@@ -143,6 +146,8 @@ pub(crate) struct Evidence<'a> {
     pub(crate) has_flaw: bool,
     /// The proxy should run on every host, and does not run on this one.
     pub(crate) lacks_proxy: bool,
+    /// It has failed repeatedly, and has only just been started again.
+    pub(crate) is_proxy_on_trial: bool,
     pub(crate) health: &'a Health,
     pub(crate) limits: &'a ClientLimits,
     /// The backends that have no server here, and a checked one up on the holder.
@@ -336,6 +341,8 @@ fn of_health(evidence: Evidence<'_>) -> Answer {
         Answer::No(Requirement::Health.unmet())
     } else if evidence.limits.has_failed_address {
         Answer::No(Requirement::Address.unmet())
+    } else if evidence.is_proxy_on_trial {
+        Answer::NotYetKnown(Requirement::Stability.unmet())
     } else {
         Answer::Yes
     }

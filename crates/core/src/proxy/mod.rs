@@ -172,6 +172,11 @@ impl ProxySupervisor {
         self.penalty() < Rank::UNFIT
     }
 
+    /// Whether the proxy runs after repeated failures, and is not stable yet.
+    pub(crate) fn runs_on_trial(&self) -> bool {
+        self.wanted && matches!(self.history, History::OnTrial { .. })
+    }
+
     /// Whether vipd keeps the proxy running.
     pub(crate) fn should_run(&self) -> bool {
         self.wanted && !self.left_alone && !self.is_stopped_by_operator()

@@ -90,6 +90,11 @@ fn a_firewall_closes_the_port_of_the_backup_before_a_move() -> Result {
 }
 
 #[test]
+fn the_proxy_of_the_backup_hangs_after_each_restart_before_a_move() -> Result {
+    passes(&story(Nginx, &[], &[(StallLog, Successor)]))
+}
+
+#[test]
 fn a_pool_is_full_and_later_the_holder_loses_the_database() -> Result {
     passes(&story(Pool, &[LowLimit, ApplicationCheck], &[(Fill, All), (LoseApplication, Holder)]))
 }

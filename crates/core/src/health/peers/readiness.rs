@@ -12,6 +12,7 @@ use crate::health::readiness::{Answer, Contact, Evidence, Requirement};
 use crate::node::event::range::EVERY_GROUP;
 use crate::node::group::Group;
 use crate::node::host::Host;
+use crate::proxy::ProxySupervisor;
 
 use super::{PeerHealth, present};
 
@@ -197,6 +198,7 @@ fn assess(now: Instant, group: &mut Group, comparison: &Comparison) -> Answer {
         standing: group.standing(),
         has_flaw: group.fitness.has_flaw,
         lacks_proxy: group.lacks_proxy(),
+        is_proxy_on_trial: group.proxy.as_ref().is_some_and(ProxySupervisor::runs_on_trial),
         health: &group.health,
         limits: &group.fitness.client_limits,
         lost_backends: &lost_backends,

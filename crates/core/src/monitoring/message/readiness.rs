@@ -50,6 +50,9 @@ pub(crate) fn awaited(node: &str, unmet: &Unmet) -> String {
     match unmet.requirement {
         Requirement::Contact => format!("{node} has not exchanged reports with the holder yet"),
         Requirement::Proxy => format!("the proxy on {node} does not run yet"),
+        Requirement::Stability => {
+            format!("the proxy on {node} has failed repeatedly, and has yet to run for 10 s")
+        }
         Requirement::Checks => format!("{node} has yet to pass {}", listed("check", unmet)),
         Requirement::Servers => format!("HAProxy on {node} has yet to find its servers up"),
         Requirement::Backends => {
@@ -97,7 +100,7 @@ pub(crate) fn why_not_ready(node: &str, unmet: &Unmet) -> String {
         Requirement::Partners => {
             format!("{node} is not ready for {}, which moves with this group", unmet.names)
         }
-        Requirement::Health | Requirement::Checks => {
+        Requirement::Health | Requirement::Stability | Requirement::Checks => {
             format!("{node} has a fault, which `vipctl status` shows there")
         }
     }
