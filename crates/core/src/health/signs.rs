@@ -39,8 +39,8 @@ impl CheckState {
     /// Whether HAProxy has a server up. If only unchecked ones are left, a host with 0.5.0 says that it
     /// has none, and must not give way for that.
     pub(crate) fn has_server(&self) -> Option<bool> {
-        matches!(self.sign, Some(Sign::ServerUp | Sign::NoServerUp))
-            .then_some(self.sign == Some(Sign::ServerUp))
+        let sign = self.sign?;
+        (sign == Sign::ServerUp || sign.lacks_servers()).then_some(sign == Sign::ServerUp)
     }
 
     pub(crate) fn known_lost_backends(&self) -> Option<&[String]> {
@@ -68,7 +68,7 @@ impl CheckState {
     /// Since when another host has had a server up, and this one has had none.
     fn behind_since(&self) -> Option<Instant> {
         let since = self.sign_since.max(self.server_elsewhere_since?);
-        (self.sign == Some(Sign::NoServerUp) && self.disqualifies()).then_some(since)
+        (self.has_server() == Some(false) && self.disqualifies()).then_some(since)
     }
 }
 
@@ -116,11 +116,14 @@ impl Health {
     pub(crate) fn compare_servers(
         &mut self,
         now: Instant,
+        is_holder: bool,
         elsewhere: impl Fn(&str) -> Option<Instant>,
     ) -> bool {
         let mut has_changed = false;
         for check in self.checks.iter_mut().filter(|check| check.counts_servers()) {
-            check.server_elsewhere_since = elsewhere(&check.name);
+            // HAProxy does not share an operator's order, so a backup would let clients onto those servers.
+            let is_intended = is_holder && check.sign == Some(Sign::ServersTakenOut);
+            check.server_elsewhere_since = elsewhere(&check.name).filter(|_| !is_intended);
 
             let lacks = check.behind_since().is_some_and(|at| now >= at + SERVERS_COMPARED_FOR);
             has_changed |= lacks != check.lacks_servers;

@@ -14,6 +14,18 @@ pub struct Server {
     pub state: State,
     /// Whether it gets clients only when the others are down, like one with a sorry page.
     pub is_backup: bool,
+    /// Whether an operator has set it to MAINT or DRAIN. A name without an address is no such order, and
+    /// neither is the state of a server with an agent, which can give the same orders.
+    pub is_taken_out: bool,
+    /// For how many seconds it has had its state.
+    pub age: Option<u64>,
+}
+
+impl Server {
+    /// Its name in HAProxy's commands: `backend/name`.
+    pub fn path(&self) -> String {
+        format!("{}/{}", self.backend, self.name)
+    }
 }
 
 /// The state of a server.
@@ -27,7 +39,7 @@ pub enum State {
     Maintenance,
     /// It was not checked yet. Until then it counts as up.
     Unchecked,
-    /// It has no check, so HAProxy sends it clients whether it works or not.
+    /// It has no check, so HAProxy sends it clients whether it works or not. An unknown state shows as little.
     WithoutCheck,
 }
 
@@ -89,20 +101,49 @@ fn lines_of(kind: &str, text: &str) -> Result<Vec<Server>, Error> {
         Error::Other(clean.collect())
     })?;
     let mut found = Vec::new();
+    let mut trackers = Vec::new();
     for (i, line) in lines {
         let fields = fields(line, columns.last());
         let field =
             |column: usize| fields.get(column).map(AsRef::as_ref).ok_or(Error::Short(i + 1));
-        if field(columns.kind)? == kind {
-            found.push(Server {
-                backend: field(columns.backend)?.to_owned(),
-                name: field(columns.name)?.to_owned(),
-                state: state(field(columns.status)?, field(columns.check)?),
-                is_backup: columns.backup.map(field).transpose()? == Some("1"),
-            });
+        let optional = |column: Option<usize>| field(column?).ok().filter(|text| !text.is_empty());
+        if field(columns.kind)? != kind {
+            continue;
+        }
+
+        let status = field(columns.status)?;
+        if let Some(tracked) = status.strip_prefix("MAINT (via ") {
+            trackers.push((found.len(), tracked.trim_end_matches(')').to_owned()));
+        }
+        found.push(Server {
+            backend: field(columns.backend)?.to_owned(),
+            name: field(columns.name)?.to_owned(),
+            state: state(status, field(columns.check)?),
+            is_backup: columns.backup.map(field).transpose()? == Some("1"),
+            is_taken_out: is_order(status) && optional(columns.agent).is_none(),
+            age: optional(columns.age).and_then(|seconds| seconds.parse().ok()),
+        });
+    }
+
+    follow_tracked(&mut found, trackers);
+    Ok(found)
+}
+
+/// A server that tracks another one is in maintenance for the same reason. `trackers` has its place, and
+/// the other one as `backend/name`.
+fn follow_tracked(servers: &mut [Server], trackers: Vec<(usize, String)>) {
+    let taken_out = servers.iter().filter(|server| server.is_taken_out && !trackers.is_empty());
+    let taken_out: BTreeSet<_> = taken_out.map(Server::path).collect();
+    for (place, tracked) in trackers {
+        if let Some(server) = servers.get_mut(place) {
+            server.is_taken_out = taken_out.contains(&tracked);
         }
     }
-    Ok(found)
+}
+
+/// HAProxy adds the cause in brackets, unless that is an order.
+fn is_order(status: &str) -> bool {
+    (status.starts_with("MAINT") || status.starts_with("DRAIN")) && !status.contains('(')
 }
 
 /// The indexes of the fields that are needed.
@@ -113,6 +154,8 @@ struct Columns {
     kind: usize,
     check: usize,
     backup: Option<usize>,
+    agent: Option<usize>,
+    age: Option<usize>,
 }
 
 impl Columns {
@@ -126,14 +169,16 @@ impl Columns {
             kind: column("type")?,
             check: column("check_status")?,
             backup: column("bck"),
+            agent: column("agent_status"),
+            age: column("lastchg"),
         })
     }
 
-    /// The last field that is needed. A line has about a hundred, and some forty are read.
+    /// The last field that is needed. A line has about a hundred, and some sixty are read.
     fn last(&self) -> usize {
         [self.backend, self.name, self.status, self.kind, self.check]
             .into_iter()
-            .chain(self.backup)
+            .chain([self.backup, self.agent, self.age].into_iter().flatten())
             .fold(0, usize::max)
     }
 }
@@ -145,8 +190,8 @@ fn state(status: &str, check: &str) -> State {
         "MAINT" => State::Maintenance,
         "UP" if unchecked => State::Unchecked,
         "UP" => State::Up,
-        "no" => State::WithoutCheck,
-        _ => State::Down,
+        "DOWN" | "NOLB" | "DRAIN" => State::Down,
+        _ => State::WithoutCheck,
     }
 }
 
@@ -210,6 +255,7 @@ mod tests {
             ("MAINT", "INI", State::Maintenance),
             ("MAINT (via b/s)", "", State::Maintenance),
             ("MAINT(resolution)", "", State::Maintenance),
+            ("WARMING", "L4OK", State::WithoutCheck),
         ];
         for (status, check, state) in rows {
             assert_eq!(states(&format!("b,s,{status},1,{check},2,,")), [state], "{status} {check}");
@@ -221,12 +267,21 @@ mod tests {
         let rows =
             "b,FRONTEND,OPEN,,,0,,\nb,s,\"UP\",1,L4OK,2,\"a, \"\"b\"\"\",\nb,BACKEND,UP,1,,1,,";
         let found = servers(&format!("{HEADER}\n{rows}\n")).unwrap();
-        assert_eq!(
-            found,
-            [Server { backend: "b".into(), name: "s".into(), state: State::Up, is_backup: false }]
-        );
+        assert_eq!(found.iter().map(Server::path).collect::<Vec<_>>(), ["b/s"]);
+        assert_eq!(found[0].state, State::Up);
         assert_eq!(fields("\"a,\"\"b\"\"\",c,\"d", 9), ["a,\"b\"", "c", "d"]);
         assert_eq!(fields("a,b,c,d", 1), ["a", "b"]);
+    }
+
+    #[test]
+    fn only_an_order_takes_a_server_out() {
+        let table = "# pxname,svname,status,check_status,type,agent_status\n\
+            a,maint,MAINT,,2,\na,drain,DRAIN,L4OK,2,\na,failing,DRAIN 1/2,L4CON,2,\n\
+            a,name,MAINT (resolution),,2,\na,agent,MAINT,,2,CHECKED\na,agent2,DRAIN (agent),L4OK,2,\n\
+            b,maint,MAINT (via a/maint),,2,\nb,name,MAINT (via a/name),,2,\nb,down,DOWN,L4CON,2,\n";
+        let all = servers(table).unwrap();
+        let taken_out: Vec<_> = all.iter().filter(|s| s.is_taken_out).map(Server::path).collect();
+        assert_eq!(taken_out, ["a/maint", "a/drain", "a/failing", "b/maint"]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Asks HAProxy on its admin socket how many servers are up.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 
@@ -28,12 +29,48 @@ const SERVERS: u8 = 4;
 const BACKENDS_AND_SERVERS: u8 = 6;
 
 pub(super) struct Haproxy {
-    pub(super) socket: PathBuf,
-    pub(super) backend: Option<(String, u32)>,
-    pub(super) clues: Clues,
+    socket: PathBuf,
+    backend: Option<(String, u32)>,
+    clues: Clues,
+    last_up: LastUp,
+}
+
+/// The servers that were up when any last was, which show why none is.
+#[derive(Default)]
+struct LastUp(BTreeSet<String>);
+
+impl LastUp {
+    fn sign(&mut self, servers: &[Server]) -> Option<Sign> {
+        let sign = sign(servers);
+        if sign != Some(Sign::NoServerUp) {
+            let is_up = |server: &&Server| matches!(server.state, State::Up | State::WithoutCheck);
+            self.0 = servers.iter().filter(is_up).map(Server::path).collect();
+            return sign;
+        }
+
+        if self.0.is_empty() {
+            self.0 = taken_out_last(servers);
+        }
+        let is_cause = |server: &Server| server.is_taken_out && self.0.contains(&server.path());
+        if servers.iter().any(is_cause) { Some(Sign::ServersTakenOut) } else { sign }
+    }
+}
+
+/// The servers that were taken out after all others had failed. A vipd that has just started has no other
+/// memory.
+fn taken_out_last(servers: &[Server]) -> BTreeSet<String> {
+    let failed = servers.iter().filter(|server| !server.is_taken_out);
+    let last_failure = failed.map(|server| server.age).min();
+
+    let is_later = |server: &&Server| last_failure.is_none_or(|age| server.age < age);
+    servers.iter().filter(|server| server.is_taken_out).filter(is_later).map(Server::path).collect()
 }
 
 impl Haproxy {
+    pub(super) fn new(socket: PathBuf, backend: Option<(String, u32)>) -> Self {
+        Self { socket, backend, clues: Clues::default(), last_up: LastUp::default() }
+    }
+
     async fn ask(&self, question: &str) -> io::Result<String> {
         let mut stream = UnixStream::connect(&self.socket).await?;
         stream.write_all(question.as_bytes()).await?;
@@ -115,7 +152,7 @@ impl Kind for Haproxy {
         if matches!(result, Err(ProbeError::Unknown(_))) {
             self.clues.sign = Some(Sign::NotCheckedYet);
         } else if self.backend.is_none() {
-            self.clues.sign = sign(&found);
+            self.clues.sign = self.last_up.sign(&found);
             self.clues.lost_backends = lost_backends(&found);
             self.clues.working_backends =
                 working_backends(&found).into_iter().map(BackendId::of).collect();
@@ -159,9 +196,45 @@ mod tests {
     use super::*;
 
     fn with_states(states: &[State]) -> Vec<Server> {
-        let server =
-            |&state| Server { backend: "b".into(), name: "s".into(), state, is_backup: false };
-        states.iter().map(server).collect()
+        states.iter().map(|state| server("s", *state, 0)).collect()
+    }
+
+    /// Those in maintenance are there by an order.
+    fn server(name: &str, state: State, age: u64) -> Server {
+        Server {
+            backend: "b".into(),
+            name: name.into(),
+            state,
+            is_backup: false,
+            is_taken_out: state == State::Maintenance,
+            age: Some(age),
+        }
+    }
+
+    #[test]
+    fn the_last_server_that_was_up_shows_whether_an_operator_is_at_work() {
+        use State::{Down, Maintenance, Up};
+        let mut last_up = LastUp::default();
+        for (first, second, expected) in [
+            (Up, Up, Sign::ServerUp),
+            (Maintenance, Maintenance, Sign::ServersTakenOut),
+            (Down, Down, Sign::NoServerUp),
+            (Up, Maintenance, Sign::ServerUp),
+            (Down, Maintenance, Sign::NoServerUp),
+            (Down, Up, Sign::ServerUp),
+            (Down, Maintenance, Sign::ServersTakenOut),
+        ] {
+            let table = [server("first", first, 0), server("second", second, 0)];
+            assert_eq!(last_up.sign(&table), Some(expected), "{first:?} {second:?}");
+        }
+    }
+
+    #[test]
+    fn after_a_restart_of_vipd_the_latest_change_decides() {
+        for (age, expected) in [(5, Sign::ServersTakenOut), (60, Sign::NoServerUp)] {
+            let table = [server("dead", State::Down, 60), server("other", State::Maintenance, age)];
+            assert_eq!(LastUp::default().sign(&table), Some(expected));
+        }
     }
 
     fn result(states: &[State], least: Option<u32>) -> ProbeResult {

@@ -182,9 +182,7 @@ impl Prober {
             Probe::Progress(what) => Box::new(progress::ProgressCheck::new(what)),
             Probe::Http(http) => Box::new(http::Http::new(http)),
             Probe::Patroni(http) => Box::new(http::Http::patroni(http)),
-            Probe::Haproxy { socket, backend } => {
-                Box::new(haproxy::Haproxy { socket, backend, clues: Clues::default() })
-            }
+            Probe::Haproxy { socket, backend } => Box::new(haproxy::Haproxy::new(socket, backend)),
             Probe::WebServer(address) => {
                 Box::new(web_server::WebServer { address, is_unanswered: false })
             }

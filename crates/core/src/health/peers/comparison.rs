@@ -58,7 +58,7 @@ impl PeerHealth {
         let mut has_changed = false;
         host.each_group(out, |group, out| {
             let for_checks = group.set_passing_elsewhere(now, |name| passing.contains(name), out);
-            let for_servers = group.health.compare_servers(now, server_since);
+            let for_servers = group.health.compare_servers(now, group.has_clients(), server_since);
             let runs_on = running.remove(&group.id);
             let for_proxy = group.proxy.as_mut().is_some_and(|proxy| proxy.set_elsewhere(runs_on));
 

@@ -130,8 +130,9 @@ fn sign_entries(now: Instant, state: &CheckState) -> Vec<Payload> {
 
     let lost_for = now.since(state.lost_backends_since);
     let lost = state.known_lost_backends();
+    let cause = if state.sign == Some(Sign::ServersTakenOut) { Fact::TAKEN_OUT } else { "" };
     vec![
-        Fact::Servers { check }.entry(state.has_server(), age, ""),
+        Fact::Servers { check }.entry(state.has_server(), age, cause),
         Fact::LostBackends { check }.entry(
             lost.map(<[_]>::is_empty),
             lost_for,

@@ -27,6 +27,8 @@ pub enum Sign {
     PortGone,
     /// HAProxy has servers, and none of them is up.
     NoServerUp,
+    /// The same, because an operator has set the last ones to MAINT or DRAIN.
+    ServersTakenOut,
     /// At least one is up.
     ServerUp,
     /// All that it checks are down, and it has others.
@@ -38,6 +40,10 @@ pub enum Sign {
 }
 
 impl Sign {
+    pub(crate) fn lacks_servers(self) -> bool {
+        matches!(self, Self::NoServerUp | Self::ServersTakenOut)
+    }
+
     pub(crate) fn leaves_check_waiting(self) -> bool {
         matches!(self, Self::Waiting | Self::Slow | Self::Full | Self::Stalled)
     }

@@ -87,6 +87,7 @@ pub(crate) enum Fitness<'a> {
     ClientsWait { node: Option<&'a str>, is_stalled: bool },
     PortGone { check: &'a str, found: &'a str },
     NoServerUp { node: Option<&'a str> },
+    ServersTakenOut { node: Option<&'a str> },
     BackendDown { holder: &'a str, backends: Vec<&'a str>, other: Option<&'a str> },
     TakenWithClosedPort,
     TakenWithoutRoute,
@@ -139,6 +140,7 @@ impl From<Fitness<'_>> for Words {
                 "Repair the servers, or the network between them and the proxy",
             )
             .about(node),
+            Fitness::ServersTakenOut { node } => servers_taken_out(node).about(node),
             Fitness::BackendDown { holder, backends, other } => {
                 backend_down(holder, &backends, other).about(holder)
             }
@@ -215,6 +217,19 @@ fn clients_wait(node: Option<&str>, is_stalled: bool) -> Words {
         format!("the proxy on {host} lets new clients wait"),
         "Its established clients keep their connections, and the address stays",
         step,
+    )
+}
+
+/// `node` is the other host whose proxy is meant.
+fn servers_taken_out(node: Option<&str>) -> Words {
+    warn(
+        Name::NoServerUp,
+        format!(
+            "none of HAProxy's servers is up on {}, because the last ones were set to MAINT or DRAIN",
+            node.unwrap_or("this host")
+        ),
+        "Its new clients get errors. vipd takes that for planned work, and moves no address for it",
+        "Set them to READY when the work is done, or put that host into standby to let another one serve",
     )
 }
 

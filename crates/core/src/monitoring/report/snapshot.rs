@@ -125,8 +125,13 @@ impl View<'_> {
             }
         }
 
-        let since = self.failing_fact(now, node, group, |check| Fact::Servers { check })?.since;
-        Some(Condition::new(since, Fitness::NoServerUp { node: Some(&holder) }))
+        let report = self.failing_fact(now, node, group, |check| Fact::Servers { check })?;
+        let fact = if report.text == Fact::TAKEN_OUT {
+            Fitness::ServersTakenOut { node: Some(&holder) }
+        } else {
+            Fitness::NoServerUp { node: Some(&holder) }
+        };
+        Some(Condition::new(report.since, fact))
     }
 
     /// The conditions for refused nodes, if no group has a lease.

@@ -52,7 +52,7 @@ impl Group {
     }
 
     /// Whether this host serves the group, or is about to go on serving it.
-    pub(super) fn has_clients(&self) -> bool {
+    pub(crate) fn has_clients(&self) -> bool {
         self.lifecycle.is_held() || self.connections.is_suspended()
     }
 

@@ -77,6 +77,7 @@ pub(crate) fn sign_words(group: &Group, check: &CheckState) -> Option<Words> {
     match check.sign? {
         Sign::Full => Some(Fitness::ProxyFull { node: None, found: &check.found, proxy }.into()),
         Sign::NoServerUp => Some(Fitness::NoServerUp { node: None }.into()),
+        Sign::ServersTakenOut => Some(Fitness::ServersTakenOut { node: None }.into()),
         Sign::Slow => Some(Fitness::ClientsWait { node: None, is_stalled: false }.into()),
         Sign::Stalled => Some(Fitness::ClientsWait { node: None, is_stalled: true }.into()),
         Sign::Hung

@@ -30,7 +30,7 @@ pub enum Fact<'a> {
     Conflict { group: &'a str },
     /// The check finds its proxy full. It is sent in the same way.
     Full { check: &'a str },
-    /// Whether the check finds a server of HAProxy up.
+    /// Whether the check finds a server of HAProxy up. Since 0.7.0, the text may be [`Fact::TAKEN_OUT`].
     Servers { check: &'a str },
     /// The text has the backends without a server, separated by spaces. Since 0.6.0.
     LostBackends { check: &'a str },
@@ -77,6 +77,9 @@ pub enum Fact<'a> {
 }
 
 impl Fact<'_> {
+    /// An operator has taken out the last servers that were up.
+    pub const TAKEN_OUT: &'static str = "taken-out";
+
     /// The number under which it travels.
     pub fn id(self) -> u64 {
         name_hash(&self.to_string())
