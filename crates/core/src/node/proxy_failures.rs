@@ -14,6 +14,9 @@ pub(super) fn restore(host: &mut Host, now: Instant, kept: &[ProxyFailures]) {
         let past = kept.iter().find(|past| past.group == group.config.name);
         if let (Some(proxy), Some(past)) = (&mut group.proxy, past) {
             proxy.restore_failures(now, past);
+            if past.is_stopped {
+                proxy.restore_stop(now);
+            }
         }
     }
 }

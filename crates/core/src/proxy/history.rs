@@ -42,6 +42,10 @@ pub(super) struct Stop {
 impl History {
     pub(super) const GOOD: Self = Self::Good { start_at: None };
 
+    pub(super) fn stopped(now: Instant) -> Self {
+        Self::Stopped(Stop { at: now, unserved_since: None, review_at: now })
+    }
+
     pub(super) fn penalty(self) -> u8 {
         match self {
             Self::Good { .. } | Self::Restarting { .. } => 0,

@@ -44,6 +44,8 @@ pub(crate) struct ProxySupervisor {
     failures: VecDeque<Instant>,
     /// The failures have changed, and must be saved and sent to the peers.
     failures_changed: bool,
+    /// Whether a stop was saved with them.
+    is_stop_saved: bool,
     history: History,
     /// The proxy runs but must be restarted.
     must_restart: bool,
@@ -102,6 +104,7 @@ impl ProxySupervisor {
             order: None,
             failures: VecDeque::new(),
             failures_changed: false,
+            is_stop_saved: false,
             history: History::GOOD,
             must_restart: false,
             left_alone: false,
@@ -144,7 +147,8 @@ impl ProxySupervisor {
     pub(crate) fn failure_history(&self, now: Instant, group: &str) -> Option<ProxyFailures> {
         let ago: Vec<_> = self.failures.iter().map(|at| self.ago(now, *at)).collect();
         let (group, last) = (group.to_owned(), self.last_failure.clone());
-        (!ago.is_empty()).then_some(ProxyFailures { group, ago, last })
+        let is_stopped = self.has_lasting_stop();
+        (!ago.is_empty() || is_stopped).then_some(ProxyFailures { group, ago, last, is_stopped })
     }
 
     /// How long ago the last failure was, unless it has expired.
@@ -156,9 +160,11 @@ impl ProxySupervisor {
         self.config.failure_expiry.saturating_sub(expires.since(now))
     }
 
-    /// Whether the failures have changed since the last call.
+    /// Whether the failures or a lasting stop have changed since the last call.
     pub(crate) fn take_failures_changed(&mut self) -> bool {
-        std::mem::take(&mut self.failures_changed)
+        let is_stopped = self.has_lasting_stop();
+        let has_stop_changed = std::mem::replace(&mut self.is_stop_saved, is_stopped) != is_stopped;
+        std::mem::take(&mut self.failures_changed) || has_stop_changed
     }
 
     /// The penalty of the host for this proxy. After too many failures the host cannot serve until

@@ -1,7 +1,8 @@
 //! `systemctl stop` and `systemctl restart` of the proxy, by an operator or by another program.
 //!
 //! Neither is a failure. A restart moves nothing if it ends in time. After a stop, this host is unfit
-//! and vipd does not start the unit, unless it runs on every host and no other host serves.
+//! and vipd does not start the unit, unless it runs on every host and no other host serves. A database is
+//! not started even then, because somebody may be restoring it.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::health::proxy_checks::{LONGEST_REFUSAL, LONGEST_RESTART};
 use crate::monitoring::status::faults::ProxyChange;
 use crate::node::event::UnitJob;
 
-use super::history::{History, Stop};
+use super::history::History;
 use super::{ProxySupervisor, REVIEW_INTERVAL, State};
 
 impl ProxySupervisor {
@@ -49,14 +50,29 @@ impl ProxySupervisor {
         }
     }
 
-    /// In standby and under maintenance, a stop lasts only as long as those do.
+    /// Whether a stop is in force that also outlasts a restart of vipd.
+    pub(super) fn has_lasting_stop(&self) -> bool {
+        self.is_stopped_by_operator() && self.config.is_database_server()
+    }
+
+    /// Continues such a stop.
+    pub(crate) fn restore_stop(&mut self, now: Instant) {
+        if self.config.is_database_server() {
+            self.history = History::stopped(now);
+            self.is_stop_saved = true;
+        }
+    }
+
+    /// In standby and under maintenance, the stop of a proxy lasts only as long as those do.
     pub(super) fn begin_operator_job(&mut self, now: Instant, job: UnitJob) -> Option<ProxyChange> {
-        if !self.should_run() {
+        let is_lasting_stop = job == UnitJob::Stop && self.config.is_database_server();
+        let counts = self.should_run() || (is_lasting_stop && self.wanted && self.left_alone);
+        if !counts {
             return None;
         }
 
         if job == UnitJob::Stop {
-            self.history = History::Stopped(Stop { at: now, unserved_since: None, review_at: now });
+            self.history = History::stopped(now);
             return Some(ProxyChange::LeftStopped);
         }
 
@@ -94,7 +110,7 @@ impl ProxySupervisor {
 
     pub(crate) fn stop_review_at(&self) -> Option<Instant> {
         let History::Stopped(stop) = self.history else { return None };
-        (self.config.run == Run::Always).then_some(stop.review_at)
+        (self.config.run == Run::Always && !self.has_lasting_stop()).then_some(stop.review_at)
     }
 
     /// Ends the stop of a proxy that clients have needed for too long. `wait` is the time in which another

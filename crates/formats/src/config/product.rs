@@ -40,6 +40,10 @@ const NAMES: [(Product, &[&str]); 8] = [
     ),
 ];
 
+/// Programs that are named after a database, and only stand beside one.
+const BESIDE_DATABASES: [&str; 7] =
+    ["router", "proxy", "pool", "maxscale", "mongos", "sentinel", "postgrest"];
+
 impl Product {
     /// The product that a unit or a program with this name runs.
     pub fn named(name: &str) -> Self {
@@ -83,6 +87,12 @@ impl Proxy {
     /// Its systemd unit, unless it is a command.
     pub fn unit(&self) -> Option<&str> {
         if let ProxyKind::Unit(unit) = &self.what { Some(unit) } else { None }
+    }
+
+    /// Whether it is the unit of a database server, whose files an operator may be at work on.
+    pub fn is_database_server(&self) -> bool {
+        let is_beside = |unit: &str| BESIDE_DATABASES.iter().any(|word| unit.contains(word));
+        self.product() == Product::Database && self.unit().is_some_and(|unit| !is_beside(unit))
     }
 
     /// Which program the proxy is.

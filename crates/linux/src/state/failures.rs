@@ -49,6 +49,9 @@ struct Line {
     boot: String,
     /// The times of the failures in milliseconds: since 1970 (UTC), and on the boot clock.
     failures: Vec<(u64, i64)>,
+    /// Somebody has stopped the database. That counts only in the same boot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    stopped: bool,
 }
 
 impl FailureFile {
@@ -89,9 +92,15 @@ impl Line {
             let boot = boot_millis(now).saturating_sub_unsigned(ago);
             (now.utc.saturating_sub(ago), boot)
         };
-        let ProxyFailures { group, ago, last } = failures;
+        let ProxyFailures { group, ago, last, is_stopped } = failures;
         let failures = ago.iter().map(at).collect();
-        Self { group: group.clone(), last: last.clone(), boot: now.id.clone(), failures }
+        Self {
+            group: group.clone(),
+            last: last.clone(),
+            boot: now.id.clone(),
+            failures,
+            stopped: *is_stopped,
+        }
     }
 
     fn failures(self, now: &Moment) -> ProxyFailures {
@@ -104,7 +113,8 @@ impl Line {
             Duration::from_millis(millis)
         };
         let ago = self.failures.iter().take(MAX_FAILURES).map(ago).collect();
-        ProxyFailures { group: self.group, ago, last: self.last }
+        let is_stopped = self.stopped && self.boot == now.id;
+        ProxyFailures { group: self.group, ago, last: self.last, is_stopped }
     }
 }
 
@@ -122,13 +132,24 @@ mod tests {
 
     fn failures(ago: &[Duration]) -> Vec<ProxyFailures> {
         let last = Some("killed by signal 9".into());
-        vec![ProxyFailures { group: "web".to_owned(), ago: ago.to_vec(), last }]
+        vec![ProxyFailures { group: "web".to_owned(), ago: ago.to_vec(), last, is_stopped: false }]
     }
 
     fn file(name: &str) -> (PathBuf, FailureFile) {
         let dir = std::env::temp_dir().join(format!("vipd-{name}-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         (dir.clone(), FailureFile::new(&dir))
+    }
+
+    #[test]
+    fn a_stop_ends_with_the_boot() {
+        let (dir, file) = file("stop");
+        let stop = ProxyFailures { is_stopped: true, ..ProxyFailures::default() };
+        file.write(&moment(100, 100, "a"), &[stop]).unwrap();
+
+        assert!(file.read(&moment(160, 160, "a"))[0].is_stopped);
+        assert!(!file.read(&moment(5, 160, "b"))[0].is_stopped);
+        fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]

@@ -427,9 +427,10 @@ impl Proxy<'_> {
             ProxyState::LeftStopped => warn(
                 Name::ProxyLeftStopped,
                 format!("{proxy} was stopped, and not by vipd"),
-                match self.config.run {
-                    Run::Always => "It stays stopped as long as another host serves",
-                    Run::Active => "It stays stopped here, even if no other host can serve",
+                if self.config.run == Run::Active || self.config.is_database_server() {
+                    "It stays stopped here, even if no other host can serve"
+                } else {
+                    "It stays stopped as long as another host serves"
                 },
                 format!(
                     "To make this host ready again, start it or run `vipctl cleanup {}`",

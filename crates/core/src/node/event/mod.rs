@@ -358,6 +358,9 @@ pub struct ProxyFailures {
     pub ago: Vec<Duration>,
     /// The text of the last one.
     pub last: Option<Box<str>>,
+    /// Whether it is a database that somebody has stopped since the boot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stopped: bool,
 }
 
 /// The passwords from the password files, one for each group in the order of the configuration.
