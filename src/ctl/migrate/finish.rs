@@ -147,7 +147,9 @@ async fn recommend_watching(common: &Common, config: &Config) {
 fn recommend_graceful(common: &Common, config: &Config) {
     for group in config.groups.iter().filter(|group| group.graceful.is_zero()) {
         let advice = match config.why_not_recommend_drain(group) {
-            None => "To let them finish, add `graceful = \"30s\"` to it with `vipctl apply`".into(),
+            None => "To let them finish, add `graceful = \"30s\"` to it with `vipctl apply`, unless its \
+                     clients open a second connection, as in FTP"
+                .into(),
             Some(why) => format!("The key `graceful` does not suit it: {why}"),
         };
         let name = &group.name;

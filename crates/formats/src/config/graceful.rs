@@ -44,9 +44,12 @@ impl Config {
         }
     }
 
-    /// Whether vipd recommends `graceful` for a group.
+    /// Whether vipd writes `graceful` for a group by itself. A service that it does not know may need a second
+    /// connection, as FTP does, which would reach the new holder.
     pub fn should_drain(&self, group: &Group) -> bool {
-        self.why_not_recommend_drain(group).is_none()
+        let is_known =
+            group.proxy.as_ref().is_some_and(|proxy| proxy.product() != Product::Unknown);
+        is_known && self.why_not_recommend_drain(group).is_none()
     }
 
     /// Why vipd does not recommend `graceful` for a group.
