@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use tokio::sync::{Semaphore, watch};
 use vipd_core::monitoring::alerts;
 use vipd_core::monitoring::hook::call::{Call, CallContext, call};
-use vipd_core::monitoring::hook::{HookEvent, HookStates, State};
+use vipd_core::monitoring::hook::{EventKind, HookEvent, HookStates, State};
 use vipd_core::monitoring::message;
 use vipd_core::monitoring::status::{Condition, HookCall, HookStatus, Name, Note};
 use vipd_core::monitoring::verdict::Now;
@@ -55,6 +55,8 @@ struct Shared {
     background_permits: Arc<Semaphore>,
     /// How many queues and calls in the background are running.
     busy: watch::Sender<usize>,
+    /// Each running call for `active` has a reference to this.
+    activation: Arc<()>,
 }
 
 #[derive(Debug, Default)]
@@ -94,6 +96,7 @@ impl Hooks {
             permits: Semaphore::new(AT_ONCE),
             background_permits: Arc::new(Semaphore::new(IN_BACKGROUND)),
             busy: watch::Sender::new(0),
+            activation: Arc::default(),
         }))
     }
 
@@ -158,6 +161,11 @@ impl Hooks {
             let group = key.as_deref();
             self.0.note(group, message::Hook::Behind { group, dropped: 1, waiting: WAITING });
         }
+    }
+
+    /// Whether a hook for `active` runs now, of any group.
+    pub(crate) fn is_activating(&self) -> bool {
+        Arc::strong_count(&self.0.activation) > 1
     }
 
     /// The hooks that this host calls.
@@ -350,6 +358,9 @@ impl Shared {
         limit: Duration,
     ) -> Option<HookCall> {
         let call = self.prepare(hook, event, at)?;
+        let is_for_active = matches!(event.what, EventKind::State { now: State::Active, .. });
+        let _activation = is_for_active.then(|| Arc::clone(&self.activation));
+
         let begun = clock::now();
         let outcome = match &hook.what {
             HookKind::Run { user, .. } => {

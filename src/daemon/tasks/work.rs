@@ -10,13 +10,12 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use vipd_core::monitoring::message::Name;
-use vipd_core::node::event::{Action, Event, ProxyEvent};
+use vipd_core::node::event::{Action, Event, ProxyEvent, UnitJob};
 use vipd_formats::config::Config;
 use vipd_formats::types::GroupId;
 use vipd_linux::proxy::Supervisor;
 use vipd_linux::system::notify;
 
-use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Output;
 use crate::daemon::state::files::NodeFiles;
 
@@ -59,7 +58,7 @@ impl Work {
         let mut reach = Reach::default();
         let drains = DrainLookups::start(self.shared.inbox.clone());
         let mut forwarding = JoinSet::new();
-        forwarding.spawn(forward_proxy_events(self.shared.inbox.clone(), proxy_events));
+        forwarding.spawn(forward_proxy_events(Arc::clone(&self.shared), proxy_events));
         let (events, mut is_clean) = (&self.shared.events, true);
         let mut last_status = None;
         while let Some(output) = outbox.recv().await {
@@ -157,8 +156,14 @@ impl Work {
 }
 
 /// Forwards the events of proxies to the core. None is lost: a full mailbox makes this wait.
-async fn forward_proxy_events(inbox: Inbox, mut reports: mpsc::Receiver<(GroupId, ProxyEvent)>) {
-    while let Some((group, event)) = reports.recv().await {
-        inbox.report(Event::Proxy(group, event)).await;
+async fn forward_proxy_events(
+    shared: Arc<Shared>,
+    mut reports: mpsc::Receiver<(GroupId, ProxyEvent)>,
+) {
+    while let Some((group, mut event)) = reports.recv().await {
+        if event == ProxyEvent::Ordered(UnitJob::Restart) && shared.events.hooks.is_activating() {
+            event = ProxyEvent::Ordered(UnitJob::RestartInHook);
+        }
+        shared.inbox.report(Event::Proxy(group, event)).await;
     }
 }

@@ -23,8 +23,8 @@ pub(super) enum History {
     Failed { at: Instant, gap: Duration, did_not_start: bool },
     /// The proxy may work again. Its host is chosen last until that is certain.
     OnTrial { until: Instant, gap: Duration },
-    /// An operator restarts the proxy.
-    Restarting { due_at: Instant },
+    /// An operator restarts the proxy. If the takeover has caused that, the next one would do the same.
+    Restarting { due_at: Instant, follows_takeover: bool },
     /// That takes too long. For example, a pooler waits for its old clients to leave.
     RestartOverdue,
     /// An operator has stopped the proxy.

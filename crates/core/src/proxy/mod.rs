@@ -58,6 +58,8 @@ pub(crate) struct ProxySupervisor {
     runs_on: Option<String>,
     /// Until when this holder waits for that node to stop it.
     waits_until: Option<Instant>,
+    /// When this host took the group, while it holds it.
+    taken_at: Option<Instant>,
     /// When to decide again whether the hung proxy is restarted.
     hang_review_at: Option<Instant>,
     /// What all groups with this unit need from it, if there are several.
@@ -111,6 +113,7 @@ impl ProxySupervisor {
             down_since: None,
             runs_on: None,
             waits_until: None,
+            taken_at: None,
             hang_review_at: None,
             shared_use: ProxyUse::default(),
         }
@@ -488,7 +491,7 @@ impl ProxySupervisor {
         match self.history {
             History::Failed { at, .. } if is_idle => Some(at + self.config.failure_expiry),
             History::OnTrial { until, .. } => Some(until),
-            History::Restarting { due_at } => Some(due_at),
+            History::Restarting { due_at, .. } => Some(due_at),
             History::Good { .. }
             | History::Failed { .. }
             | History::RestartOverdue

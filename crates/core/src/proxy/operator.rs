@@ -16,6 +16,9 @@ use crate::node::event::UnitJob;
 use super::history::History;
 use super::{ProxySupervisor, REVIEW_INTERVAL, State};
 
+/// A restart that begins this soon after a takeover is taken for a consequence of it.
+const AFTER_TAKEOVER: Duration = Duration::from_secs(2);
+
 impl ProxySupervisor {
     pub(crate) fn is_stopped_by_operator(&self) -> bool {
         matches!(self.history, History::Stopped(_))
@@ -27,6 +30,11 @@ impl ProxySupervisor {
 
     pub(super) fn has_operator_job(&self) -> bool {
         self.is_stopped_by_operator() || self.is_restarted_by_operator()
+    }
+
+    /// Whether a restart that a takeover has caused is under way, and has time left.
+    pub(crate) fn restarts_for_takeover(&self) -> bool {
+        matches!(self.history, History::Restarting { follows_takeover: true, .. })
     }
 
     pub(crate) fn is_restart_overdue(&self) -> bool {
@@ -44,7 +52,8 @@ impl ProxySupervisor {
 
     /// This host has clients, so a restart that is under way gets less time.
     pub(crate) fn hurry_restart(&mut self, now: Instant) {
-        if let (History::Restarting { due_at }, Run::Always) = (&mut self.history, self.config.run)
+        if let History::Restarting { due_at, follows_takeover: false } = &mut self.history
+            && self.config.run == Run::Always
         {
             *due_at = (now + LONGEST_REFUSAL).min(*due_at);
         }
@@ -78,7 +87,11 @@ impl ProxySupervisor {
 
         // A proxy that has failed must run before it counts again.
         if self.is_fit() {
-            self.history = History::Restarting { due_at: now + self.longest_restart() };
+            let is_just_taken = self.taken_at.is_some_and(|at| now <= at + AFTER_TAKEOVER);
+            self.history = History::Restarting {
+                due_at: now + self.longest_restart(),
+                follows_takeover: job == UnitJob::RestartInHook || is_just_taken,
+            };
         }
         None
     }

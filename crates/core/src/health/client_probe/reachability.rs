@@ -223,7 +223,8 @@ impl Reachability {
 
         // A full proxy also leaves the probe's SYN unanswered. Its check shows that, and sees it end.
         let checks = group.health.checks();
-        let is_busy = checks.iter().any(CheckState::is_idle) || group.health.may_be_overloaded();
+        let is_starting = checks.iter().any(CheckState::is_idle) || group.restarts_for_takeover();
+        let is_busy = is_starting || group.health.may_be_overloaded();
         if port.is_some() && !is_busy && !reports::gets_further(&sightings, Reach::Ip) {
             let mut all = loss.into_iter().chain(sightings.iter().map(|seen| seen.sighting));
             let lacks_answer =

@@ -129,6 +129,7 @@ impl ClientProbe {
 
             let sightings = self.reports.with(None, now, probe.lookout.group(), me);
             let must_stay = group.is_in_maintenance()
+                || group.restarts_for_takeover()
                 || group.health.may_be_overloaded()
                 || reports::gets_further(&sightings, Reach::Ip);
 

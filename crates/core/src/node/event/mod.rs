@@ -908,6 +908,8 @@ pub enum UnitJob {
     Stop,
     /// `systemctl restart`.
     Restart,
+    /// The same while a hook for `active` runs on this host.
+    RestartInHook,
 }
 
 /// A setting of a proxy that will cause trouble later.

@@ -104,6 +104,11 @@ impl Group {
         [proxy.deadline(), restart_at, self.health.withheld_until()].into_iter().flatten().min()
     }
 
+    /// Whether the proxy refuses clients for a reason that would follow the address.
+    pub(crate) fn restarts_for_takeover(&self) -> bool {
+        self.proxy.as_ref().is_some_and(ProxySupervisor::restarts_for_takeover)
+    }
+
     /// Whether the proxy has failed so often here that other hosts are preferred.
     pub(crate) fn has_failed_too_often(&self) -> bool {
         self.proxy.as_ref().is_some_and(ProxySupervisor::has_failed_too_often)
