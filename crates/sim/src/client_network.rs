@@ -93,7 +93,7 @@ impl World {
                 let is_open = admits_only_clients
                     || matches!(self.ip_answer(host, syn), Some(Answer::Accepted(_)));
                 return (is_open && !self.clients_network.is_idle)
-                    .then_some(ProbeEvent::MayHaveClient(group));
+                    .then_some(ProbeEvent::MayHaveClient(group, address.ip()));
             }
             Action::Probe { ifindex, target, .. } => (ifindex, target, None),
             Action::ProbeIp(ifindex, packet) => (ifindex, packet.target, Some(packet)),

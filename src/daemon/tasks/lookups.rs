@@ -107,7 +107,7 @@ pub(crate) fn find_client(group: GroupId, address: SocketAddr, inbox: &Inbox) {
     tokio::spawn(async move {
         // Without an answer, nothing proves that no client gets through.
         if gets_client(move || NewClients::watch_all(address), INTERVAL).await.unwrap_or(true) {
-            inbox.report(Event::ClientProbe(ProbeEvent::MayHaveClient(group))).await;
+            inbox.report(Event::ClientProbe(ProbeEvent::MayHaveClient(group, address.ip()))).await;
         }
     });
 }

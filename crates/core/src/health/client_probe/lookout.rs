@@ -1,6 +1,6 @@
 //! A backup asks for the addresses of one group, or for a sample of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use vipd_formats::types::{Family, IfIndex, Instant};
@@ -33,6 +33,8 @@ pub(super) struct Lookout {
     /// Whether those two must accept on the service's port. Further ones may have other services.
     must_accept: bool,
     addresses: BTreeMap<IpAddr, WatchedAddress>,
+    /// Those whose silence the holder puts up with, because they have no clients. They must not hide another.
+    unused: BTreeSet<IpAddr>,
     /// The addresses of this round, with their interfaces.
     sample: Vec<(IpAddr, IfIndex)>,
     /// Where the next sample begins.
@@ -54,6 +56,7 @@ impl Lookout {
             of_service: [None; 2],
             must_accept: false,
             addresses: BTreeMap::new(),
+            unused: BTreeSet::new(),
             sample: Vec::new(),
             next: 0,
             asked_at: Instant::BOOT,
@@ -122,6 +125,12 @@ impl Lookout {
         self.sample.clear();
     }
 
+    pub(super) fn record_unused(&mut self, address: IpAddr) {
+        if self.addresses.contains_key(&address) {
+            self.unused.insert(address);
+        }
+    }
+
     pub(super) fn set_must_accept(&mut self, must_accept: bool) {
         self.must_accept = must_accept;
     }
@@ -150,6 +159,7 @@ impl Lookout {
         if is_new {
             self.addresses.values_mut().for_each(WatchedAddress::holder_changed);
             self.sample.clear();
+            self.unused.clear();
             self.sighting = None;
             self.must_accept = false;
         }
@@ -224,7 +234,14 @@ impl Lookout {
             if finding == Finding::Lost && address.refuses() && self.accepts_on(Family::of(ip)) {
                 finding = Finding::NeverAnswered;
             }
-            if finding > worst.0 || (finding == worst.0 && reach < worst.1) {
+            if !finding.is_silent() {
+                self.unused.remove(&ip);
+            }
+
+            let is_as_bad = (finding, reach) == (worst.0, worst.1);
+            let matters_more =
+                is_as_bad && self.unused.contains(&worst.2) && !self.unused.contains(&ip);
+            if finding > worst.0 || (finding == worst.0 && reach < worst.1) || matters_more {
                 worst = (finding, reach, if finding.is_silent() { ip } else { first });
             }
         }

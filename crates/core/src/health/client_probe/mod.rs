@@ -102,14 +102,17 @@ struct GroupProbe {
 }
 
 impl GroupProbe {
-    /// The sighting with which a holder contradicts the backups, because it gets new clients.
+    /// The sighting with which a holder contradicts the backups. It reaches the port if new clients do, and
+    /// only IP if no client needs that port.
     fn own_clients(&self, host: &Host) -> Option<Sighting> {
+        let open = self.reachability.open_to_clients().map(|address| (address, Reach::Port));
+        let (address, reach) = open.or(self.reachability.unused().map(|one| (one, Reach::Ip)))?;
         Some(Sighting {
-            address: self.reachability.open_to_clients()?,
+            address,
             group: self.lookout.group(),
             holder: name_hash(host.name()),
             finding: Finding::Answered,
-            reach: Reach::Port,
+            reach,
         })
     }
 }
@@ -182,8 +185,11 @@ impl ClientProbe {
                 self.groups.entry(id).and_modify(|probe| probe.reachability.record_client(address));
                 self.has_news = true;
             }
-            ProbeEvent::MayHaveClient(id) => {
-                self.groups.entry(id).and_modify(|probe| probe.tenure.record_client());
+            ProbeEvent::MayHaveClient(id, address) => {
+                if let Some(probe) = self.groups.get_mut(&id) {
+                    probe.tenure.record_client();
+                    probe.reachability.record_use(address);
+                }
             }
             ProbeEvent::Ports(ports) => {
                 self.groups.values_mut().for_each(|group| group.lookout.set_listening(&ports));
@@ -530,6 +536,13 @@ impl ClientProbe {
                 others.filter(|s| s.finding.is_silent()).map(|s| s.address).collect();
             lookout.choose(&layout::addresses(host, id).collect::<Vec<_>>(), size, &suspects);
         }
+        let mut reported =
+            hash.into_iter().flat_map(|hash| self.reports.sightings(now, group.name_hash, hash));
+        let of_holder = reported.find(|seen| Some(seen.node) == holder.as_deref());
+        if let Some(seen) = of_holder.filter(|seen| seen.sighting.reach == Reach::Ip) {
+            lookout.record_unused(seen.sighting.address);
+        }
+
         probe.is_logged &=
             lookout.own(host, now).is_some_and(|own| own.sighting.finding.is_silent());
         let is_new = lookout.ask(

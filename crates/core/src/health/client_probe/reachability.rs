@@ -79,6 +79,10 @@ pub(super) struct Reachability {
     lacks_port: bool,
     /// An address whose port is silent for a backup, and may still be open to clients.
     silent: Option<IpAddr>,
+    /// The same address, if only its port is silent, and no client has ever used that but on other addresses.
+    unused: Option<IpAddr>,
+    /// The addresses on which that port has had a client on this host.
+    used: BTreeSet<IpAddr>,
     watched_until: Instant,
     /// The addresses that have had a new client since their port fell silent.
     with_clients: BTreeSet<IpAddr>,
@@ -108,6 +112,22 @@ impl Reachability {
     /// An address whose port is silent only for the backups.
     pub(super) fn open_to_clients(&self) -> Option<IpAddr> {
         self.silent.filter(|address| self.with_clients.contains(address))
+    }
+
+    /// An address whose silence harms nobody, while a move would cut the clients of the others.
+    pub(super) fn unused(&self) -> Option<IpAddr> {
+        self.unused
+    }
+
+    pub(super) fn is_used(&self, address: IpAddr) -> bool {
+        self.used.contains(&address)
+    }
+
+    /// A first client during a silence is no sign that others have been shut out.
+    pub(super) fn record_use(&mut self, address: IpAddr) {
+        if self.unused != Some(address) {
+            self.used.insert(address);
+        }
     }
 
     /// The address at which to watch for a new client from now on.
@@ -157,6 +177,7 @@ impl Reachability {
     ) -> ClientLimits {
         self.lacks_port = false;
         self.silent = None;
+        self.unused = None;
         if !group.is_active() || reports::gets_further(sightings, Reach::Ip) {
             self.with_clients.clear();
             self.watched_until = now;
@@ -229,12 +250,17 @@ impl Reachability {
             let mut all = loss.into_iter().chain(sightings.iter().map(|seen| seen.sighting));
             let lacks_answer =
                 |one: &Sighting| one.finding.is_silent() && one.reach >= Reach::Neighbour;
-            self.silent = all.find(lacks_answer).map(|one| one.address);
+            let silent = all.find(lacks_answer);
+            self.silent = silent.map(|one| one.address);
+
+            let has_clients = self.used.iter().any(|address| group.addresses.has(*address));
+            let is_unused = |one: &Sighting| one.reach == Reach::Ip && !self.is_used(one.address);
+            self.unused = silent.filter(|one| has_clients && is_unused(one)).map(|one| one.address);
         }
 
         let reach = self.fault.as_ref().map_or(Reach::Neighbour, |fault| fault.reach);
         let is_answered = loss.is_none() && reports::gets_further(&sightings, reach);
-        if is_answered || self.open_to_clients().is_some() {
+        if is_answered || self.open_to_clients().is_some() || self.unused.is_some() {
             return self.end_fault();
         }
         let Some(loss) = loss else { return };

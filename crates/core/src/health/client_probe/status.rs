@@ -28,8 +28,9 @@ impl ClientProbe {
         let probe = self.groups.values().find(|probe| probe.lookout.group() == group);
         let own = probe.and_then(|probe| probe.lookout.own(host, now));
         let all = self.reports.with(own, now, group, name_hash(holder));
-        let has_clients = all.iter().any(|seen| seen.node == holder)
-            || probe.is_some_and(|probe| probe.own_clients(host).is_some());
+        let of_holder = all.iter().find(|seen| seen.node == holder).map(|seen| seen.sighting);
+        let of_holder = of_holder.or_else(|| probe?.own_clients(host));
+        let has_clients = of_holder.is_some();
 
         let port = config.client_port(&status.name);
         let backups = config.nodes.iter().map(|node| node.name.as_str());
@@ -61,7 +62,9 @@ impl ClientProbe {
         let virtual_mac = config.groups.iter().any(|g| g.name == status.name && g.virtual_mac);
         let is_port_gone =
             |node: &CandidateStatus| node.standing == Some(Standing::PortGone.into());
-        let if_agreed = if has_clients {
+        let if_agreed = if of_holder.is_some_and(|sighting| sighting.reach == Reach::Ip) {
+            Outcome::Unused
+        } else if has_clients {
             Outcome::OpenToClients
         } else if status.candidates.iter().any(|node| node.holds && is_port_gone(node)) {
             Outcome::Shared
@@ -160,7 +163,7 @@ fn unanswered(
     let silent: Vec<_> = all.iter().filter(|seen| seen.sighting.finding.is_silent()).collect();
     let worst = silent.iter().max_by_key(|seen| seen.sighting.finding)?.sighting;
     let outcome = match reports::agreed_loss(all) {
-        _ if if_agreed == Outcome::OpenToClients => if_agreed,
+        _ if matches!(if_agreed, Outcome::OpenToClients | Outcome::Unused) => if_agreed,
         Some(loss) if if_agreed == Outcome::Shared && loss.reach < Reach::Ip => Outcome::Agreed,
         Some(_) => if_agreed,
         None if reports::gets_further(all, worst.reach) => Outcome::Disputed,

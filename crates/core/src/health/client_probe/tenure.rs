@@ -5,6 +5,7 @@
 //! has come either, and a ready backup has the port that this host lacks.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use vipd_formats::types::{Instant, VoterIx};
@@ -69,7 +70,7 @@ impl Tenure {
 
     /// Whether to watch for a client from now on. A watch begins before the last one has ended.
     fn take_watch(&mut self, now: Instant) -> bool {
-        let is_due = self.is_unreached() && now >= self.watched_until;
+        let is_due = self.began.is_some() && now >= self.watched_until;
         if is_due {
             self.watched_until = now + CLIENT_WATCH_TIME.saturating_sub(INTERVAL);
         }
@@ -120,11 +121,21 @@ impl ClientProbe {
             };
             let Some(port) = probe.lookout.port().filter(is_for_clients) else { continue };
             let addresses: Vec<_> = layout::addresses(host, *id).map(|(ip, _)| ip).collect();
-            if !probe.tenure.is_unreached() || addresses.len() > MAX_SAMPLE {
+            if addresses.len() > MAX_SAMPLE {
                 continue;
             }
+
+            // Among several addresses, it matters later which of them have clients.
+            let is_unreached = probe.tenure.is_unreached();
+            let is_watched = |ip: &&IpAddr| {
+                is_unreached || (addresses.len() > 1 && !probe.reachability.is_used(**ip))
+            };
             if probe.tenure.take_watch(now) {
-                out.extend(addresses.iter().map(|ip| Action::FindClient(*id, (*ip, port).into())));
+                let watched = addresses.iter().filter(is_watched);
+                out.extend(watched.map(|ip| Action::FindClient(*id, (*ip, port).into())));
+            }
+            if !is_unreached {
+                continue;
             }
 
             let sightings = self.reports.with(None, now, probe.lookout.group(), me);

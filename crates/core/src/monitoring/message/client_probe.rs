@@ -48,6 +48,8 @@ pub(crate) enum Outcome {
     Shared,
     /// The holder has had a new client on that port since.
     OpenToClients,
+    /// That port has had clients only on other addresses.
+    Unused,
     /// Another backup gets answers.
     Disputed,
     /// Neither.
@@ -157,6 +159,13 @@ fn unanswered(
             format!(
                 "Let {backups} through the firewall of {holder}, and look for a ban or a limit on connections"
             ),
+        ),
+        Outcome::Unused => warn(
+            name,
+            what,
+            "No client has used that port on this address, and a move would cut those of the others, so \
+             nothing moves",
+            step,
         ),
         Outcome::Disputed => {
             warn(name, what, "Another backup gets answers, so nothing moves", step)

@@ -205,7 +205,7 @@ pub enum ProbeEvent {
     /// The result of an [`Action::AwaitClient`].
     NewClient(GroupId, IpAddr),
     /// The result of an [`Action::FindClient`].
-    MayHaveClient(GroupId),
+    MayHaveClient(GroupId, IpAddr),
 }
 
 /// How long an [`Action::AwaitClient`] and an [`Action::FindClient`] last.
