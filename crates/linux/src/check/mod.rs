@@ -11,6 +11,7 @@ pub mod gateway;
 mod haproxy;
 mod http;
 mod interface;
+mod line;
 pub mod neighbour;
 mod observer;
 mod patroni;

@@ -25,7 +25,7 @@ use super::{BlockingTask, Kind, Limit, ProbeError, ProbeResult, TlsFiles, tcp};
 const MAX_ANSWER: usize = 64 << 10;
 /// The initial buffer, enough for a login without a password.
 const FIRST_SIZE: usize = 1 << 10;
-const LATE: &str = "it accepted the connection and does not answer";
+pub(super) const LATE: &str = "it accepted the connection and does not answer";
 
 pub(super) struct Server {
     what: Postgresql,

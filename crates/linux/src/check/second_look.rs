@@ -6,8 +6,11 @@ use std::time::Duration;
 use vipd_core::health::progress::{Clues, Finding, Grace, Progress, Side, Sign, Watched};
 use vipd_formats::config::{Check, Effect, Probe, Product};
 
+use crate::net::local;
+
+use super::line::{Heard, Line};
 use super::observer::{Depth, Observer, Seen};
-use super::{DynKind, Kind, Limit, ProbeError, ProbeResult};
+use super::{DynKind, Kind, Limit, ProbeError, ProbeResult, postgresql};
 
 const FULL: &str = "the proxy seems to be full: it leaves new clients unanswered";
 const BUSY: &str = "no answer in time, but the proxy does not hang";
@@ -19,7 +22,7 @@ enum Excuse {
     Never,
     /// While the proxy serves clients, of this port if there is one.
     WhileServing(Option<u16>),
-    /// The request may wait for a database, and nothing tells whether that is full, slow or out of reach.
+    /// The request may wait for a database. Only its end tells whether that is full, slow or out of reach.
     UnlessHung,
 }
 
@@ -29,6 +32,10 @@ pub(super) struct SecondLook {
     config: Check,
     observer: Observer,
     clues: Clues,
+    /// The connection of a `postgresql` check that may wait in the proxy.
+    line: Option<Line>,
+    /// How the proxy has ended the last one after a wait, while it had no client either.
+    late_refusal: Option<String>,
 }
 
 impl SecondLook {
@@ -43,7 +50,13 @@ impl SecondLook {
         }
 
         let observer = Observer::new(watched);
-        Box::new(Self { check, config: config.clone(), observer, clues: Clues::default() })
+        let line = if let Probe::Postgresql(what) = &config.what {
+            Some(Line::new(what.clone()))
+        } else {
+            None
+        };
+        let (config, clues) = (config.clone(), Clues::default());
+        Box::new(Self { check, config, observer, clues, line, late_refusal: None })
     }
 
     /// `None` for the admin socket.
@@ -130,11 +143,9 @@ impl SecondLook {
             (self.excuse(seen) == Excuse::UnlessHung).then_some(Grace::Servers)
         }
     }
-}
 
-impl Kind for SecondLook {
-    async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
-        let result = self.check.boxed_probe(limit).await;
+    /// Judges a run whose request has ended.
+    async fn judge(&mut self, result: ProbeResult, limit: &Limit) -> ProbeResult {
         let has_timed_out = limit.over.is_elapsed();
 
         // These two signs are only suspicions, which the look confirms or refutes.
@@ -165,6 +176,77 @@ impl Kind for SecondLook {
 
         self.clues.grace = self.grace(&seen);
         result
+    }
+
+    /// The port, if the check asks the local proxy, and may wait there.
+    fn port_to_wait_at(&self) -> Option<u16> {
+        let target = self.config.what.target().filter(|_| self.line.is_some())?;
+        let is_of_proxy = self.observer.watched.unit.is_some() && !self.is_of_database();
+        (is_of_proxy && !self.is_strict() && local::is_here(target.ip())).then_some(target.port())
+    }
+
+    fn hang_up(&mut self) {
+        self.late_refusal = None;
+        self.line.iter_mut().for_each(Line::hang_up);
+    }
+
+    /// Judges a run whose connection still waits, or has just been ended after a wait.
+    async fn judge_wait(&mut self, port: u16, waited: Duration) -> ProbeResult {
+        self.clues = Clues::default();
+        let seen = self.look(Depth::Always).await;
+        let has_clients = seen.as_ref().is_some_and(|seen| seen.look.has_answered_client(port));
+        let stands_still = seen.as_ref().is_some_and(|seen| seen.look.stands_still(waited));
+
+        let Some(excuse) = seen.and_then(|seen| self.explain_silence(seen, waited)) else {
+            let address = self.config.what.target().map(|to| to.to_string()).unwrap_or_default();
+            let silence = format!("{address}: {} within {waited:?}", postgresql::LATE);
+            let why = self.late_refusal.take().unwrap_or(silence);
+            self.hang_up();
+            return Err(why.into());
+        };
+
+        // Only a connection in the accept queue shows a hang.
+        if stands_still {
+            self.line.iter_mut().for_each(Line::hang_up);
+        }
+        // A full pool also ends the connections that have queued for too long.
+        if has_clients {
+            self.late_refusal = None;
+        }
+
+        let Some(why) = self.late_refusal.clone() else { return Ok(excuse.to_owned()) };
+        self.clues = Clues { grace: Some(Grace::Servers), ..Clues::default() };
+        Err(why.into())
+    }
+}
+
+impl Kind for SecondLook {
+    async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
+        let port = self.port_to_wait_at();
+        let (Some(port), Some(line)) = (port, &mut self.line) else {
+            self.hang_up();
+            let result = self.check.boxed_probe(limit).await;
+            return self.judge(result, limit).await;
+        };
+
+        match line.listen(limit).await {
+            Heard::Nothing => self.judge_wait(port, limit.time).await,
+            Heard::Late(Err(ProbeError::Failed(why))) => {
+                self.late_refusal = Some(why);
+                self.judge_wait(port, limit.time).await
+            }
+            Heard::Prompt(result) | Heard::Late(result) => {
+                self.late_refusal = None;
+                self.judge(result, limit).await
+            }
+        }
+    }
+
+    async fn changed(&mut self) {
+        match &mut self.line {
+            Some(line) => line.ended().await,
+            None => std::future::pending().await,
+        }
     }
 
     fn watch(&mut self, watched: &Watched) {

@@ -124,6 +124,17 @@ impl Look {
         self.on(Side::Accepted).count()
     }
 
+    /// Whether the proxy may have a client on this port that it has answered, however long ago.
+    pub fn has_answered_client(&self, port: u16) -> bool {
+        let is_incomplete = self.accepted() >= SAMPLE_SIZE;
+        is_incomplete || self.on(Side::Accepted).any(|one| one.port == port && one.is_answered)
+    }
+
+    /// Whether it leaves data unread, and has served nobody within this time.
+    pub fn stands_still(&self, time: Duration) -> bool {
+        self.neglects_clients(Duration::ZERO) && !self.serves_clients(time)
+    }
+
     pub(super) fn longest_wait(&self) -> Duration {
         self.on(Side::Waiting).map(|one| one.sent_ago).max().unwrap_or_default()
     }
