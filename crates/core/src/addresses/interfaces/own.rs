@@ -28,11 +28,11 @@ impl OwnNetworks {
 
     /// Whether an interface needs no route to the network of the address `ip` with this `prefix`.
     ///
-    /// For IPv4, any network of its own around the address will do. The kernel would make the virtual address
-    /// the source of a route with another prefix, and the proxy would reach its servers from there.
+    /// For IPv4, a wider network of its own will do, too. The kernel would make the virtual address the source
+    /// of the narrower route, and the proxy would reach its servers from there.
     pub(super) fn covers(&self, index: IfIndex, ip: IpAddr, prefix: u8) -> bool {
         let has = |length: u8| self.all.contains(&(Net::of(ip, length), index));
-        has(prefix) || (ip.is_ipv4() && self.lengths.iter().copied().any(has))
+        has(prefix) || (ip.is_ipv4() && self.lengths.range(..prefix).copied().any(has))
     }
 
     /// The interfaces that are in the network of the address `ip` with this `prefix`, the best

@@ -128,6 +128,8 @@ enum Doubt<'a> {
     NoIpv6,
     /// Only this other interface is in its network.
     NetworkOf(&'a str),
+    /// The own network of the interface has this prefix length, and is only a part of its network.
+    Wider(u8),
     /// No interface is in its network.
     Alone,
 }
@@ -144,6 +146,14 @@ fn doubt<'a>(
     if link.up && spec.ip.is_ipv6() && !links.on(link.index).any(|a| a.ip.is_ipv6()) {
         return Some(Doubt::NoIpv6);
     }
+    let mut lengths = own.around(spec.ip, spec.prefix).filter(|(index, _)| *index == link.index);
+    if let Some((_, Some(length))) = lengths.next()
+        && spec.ip.is_ipv4()
+        && !spec.shares_subnet
+    {
+        return Some(Doubt::Wider(length));
+    }
+
     let around = || own.around(spec.ip, spec.prefix).map(|(index, _)| index);
     if is_link_local(spec.ip) || around().any(|index| index == link.index) {
         return None;
@@ -173,6 +183,14 @@ impl Doubt<'_> {
                     "but it is in the network of {other}: clients there do not learn of a move"
                 ),
                 format!("Write `interface = \"{other}\"` for that address"),
+            ),
+            Self::Wider(length) => (
+                Finding::Doubtful,
+                format!(
+                    "with a wider network than the /{length} of this host: the holder reaches the rest of it \
+                     without a router, and from that address"
+                ),
+                format!("Unless clients there need that, write \"{ip}/{length}\""),
             ),
             Self::Alone => (
                 Finding::Guessed,
