@@ -591,6 +591,7 @@ impl Node {
 
     /// Tells the kernel and the network what has been decided in this step.
     fn finish_actions(&mut self, now: Instant, touched: &GroupRange, out: &mut Vec<Action>) {
+        self.kernel.spare_served_addresses(&self.host, out);
         self.routing.update(&self.host, touched, out);
         self.kernel.reconcile(&mut self.host, now, touched, out);
         self.kernel.announce(&mut self.host, &mut self.arp, now, touched, out);

@@ -79,6 +79,19 @@ impl Kernel {
         self.vips.get(&ip).copied()
     }
 
+    /// A group ends the connections to all addresses that it has had. A new file may have given one of them
+    /// to another group, whose clients must keep theirs.
+    pub(crate) fn spare_served_addresses(&self, host: &Host, actions: &mut [Action]) {
+        for action in actions {
+            let Action::Kernel(Task::Disconnect { group, addresses }) = action else { continue };
+            addresses.retain(|ip| {
+                let owner = self.group_of_address(*ip).filter(|(owner, _)| owner != group);
+                let owner = owner.and_then(|(owner, _)| host.groups().get(&owner));
+                !owner.is_some_and(|owner| owner.has_clients() || owner.is_draining())
+            });
+        }
+    }
+
     /// The groups that a report of the kernel about `address` may change.
     pub(crate) fn groups_of(&self, host: &Host, address: &KernelAddress) -> GroupRange {
         match self.group_of_address(address.ip) {
