@@ -3,16 +3,13 @@
 
 use std::collections::BTreeSet;
 use std::ffi::CStr;
-use std::io;
 use std::net::IpAddr;
 use std::os::fd::AsRawFd as _;
 
-use nix::ifaddrs::getifaddrs;
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use socket2::{Domain, Socket, Type};
 use vipd_formats::config::Net;
 use vipd_formats::types::is_link_local;
-
-use super::published;
 
 // linux/ethtool.h
 const GET_DRIVER: u32 = 0x03;
@@ -39,26 +36,20 @@ pub fn with_large_receive(interface: &str) -> Vec<String> {
 pub fn near(addresses: &[IpAddr]) -> BTreeSet<String> {
     let is_near = |net: Net| !is_link_local(net.ip) && addresses.iter().any(|ip| net.contains(*ip));
     let all = getifaddrs().into_iter().flatten();
-    all.filter(|own| published::network(own).is_some_and(is_near))
-        .map(|own| own.interface_name)
-        .collect()
+    all.filter(|own| network(own).is_some_and(is_near)).map(|own| own.interface_name).collect()
 }
 
-/// The networks of the containers and guests of this host: those of bridges and of virtual cables, unless
-/// the clients of `addresses` arrive there.
-pub(super) fn inner_networks(addresses: &[IpAddr]) -> io::Result<Vec<Net>> {
-    let outer = near(addresses);
-    let is_inner = |name: &str| {
-        !outer.contains(name) && driver(name).is_some_and(|is| is == "bridge" || is == "veth")
+pub(super) fn network(of: &InterfaceAddress) -> Option<Net> {
+    let (address, mask) = (of.address?, of.netmask?);
+    let (ip, length) = if let Some(v4) = address.as_sockaddr_in() {
+        (v4.ip().into(), mask.as_sockaddr_in()?.ip().to_bits().count_ones())
+    } else {
+        (
+            address.as_sockaddr_in6()?.ip().into(),
+            mask.as_sockaddr_in6()?.ip().to_bits().count_ones(),
+        )
     };
-
-    let mut networks = Vec::new();
-    for own in getifaddrs()? {
-        let network = published::network(&own);
-        networks
-            .extend(network.filter(|net| !is_link_local(net.ip) && is_inner(&own.interface_name)));
-    }
-    Ok(networks)
+    Some(Net::of(ip, u8::try_from(length).ok()?))
 }
 
 /// Before Linux 5.14, virtio reports under this name an offload whose segments can be forwarded. A bond

@@ -5,6 +5,7 @@ pub mod cards;
 pub mod client_probe;
 mod closer;
 pub mod conntrack;
+mod containers;
 pub mod firewall;
 pub mod local;
 pub mod nat;

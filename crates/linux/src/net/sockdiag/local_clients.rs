@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use vipd_core::node::event::drain::LocalUse;
 
-use crate::net::{cards, conntrack, local};
+use crate::net::{conntrack, containers, local};
 use crate::system::clock;
 
 use super::{ESTABLISHED, Side, SockDiag, SocketId, TIME_WAIT};
@@ -41,7 +41,7 @@ pub fn local_use(addresses: &[IpAddr], limit: Duration) -> io::Result<BTreeMap<I
     }
 
     // The sockets of a container are out of sight, but those of the proxy and the connection tracking are not.
-    let networks = cards::inner_networks(addresses)?;
+    let networks = containers::networks(addresses)?;
     let is_container = |ip: IpAddr| networks.iter().any(|network| network.contains(ip));
     if !networks.is_empty() {
         let select = |socket: SocketId| is_container(socket.remote().ip()).then_some(socket);

@@ -13,7 +13,7 @@ use vipd_formats::types::Instant;
 
 use crate::net::netlink::attributes::{attribute, u32_value};
 use crate::net::netlink::socket::NetlinkSocket;
-use crate::net::{local, published};
+use crate::net::{containers, local};
 use crate::system::clock;
 
 use super::{ATTRIBUTES_AT, CLIENT_MAY_WAIT, INFO, LAST_RECEIVED_AT, STATES, SockDiag, SocketId};
@@ -65,7 +65,7 @@ impl NewClients {
             since,
             old,
             own_addresses: local::addresses(),
-            containers: published::container_networks()?,
+            containers: containers::networks(&[address.ip()])?,
             ended: NetlinkSocket::subscribe_to(
                 NETLINK_SOCK_DIAG,
                 ENDED_CONNECTIONS,
