@@ -4,9 +4,16 @@
 //! Only root may change the configuration, which names commands, or let a new host have the keys.
 //! The group `vipd` belongs to the daemon alone, because it can read the secrets.
 
+use std::time::Duration;
+
 use nix::unistd::{Gid, Group, Uid, User};
 use tokio::net::UnixStream;
 use vipd_linux::system::peer_groups;
+
+use crate::setup::waiting::blocking;
+
+/// How long the lookup of a caller's name may take.
+const NAME_TIME: Duration = Duration::from_millis(500);
 
 /// The system groups whose members may use the API.
 #[derive(Clone, Copy, Debug, Default)]
@@ -67,8 +74,8 @@ impl Caller {
             return requested;
         }
         let uid = Uid::from_raw(self.uid);
-        // The lookup can be slow if the users are in a directory service.
-        let user = tokio::task::spawn_blocking(move || User::from_uid(uid)).await;
+        // A command must not wait for a directory service.
+        let user = blocking(NAME_TIME, move || User::from_uid(uid)).await;
         let user = user.ok().and_then(Result::ok).flatten();
         user.map_or_else(|| format!("uid {}", self.uid), |user| user.name)
     }

@@ -119,11 +119,9 @@ pub(crate) fn why_hook_is_refused(hook: &Hook, lines: Vec<Script>) -> Option<Str
     if let Some(why) = List::refusals(lines).into_iter().next() {
         return Some(why);
     }
-    if trust::uid(user).is_none() {
-        return Some(format!("this host has no user {user}"));
-    }
+    let Some(uid) = spawn::uid(user) else { return Some(format!("this host has no user {user}")) };
     // Root sees more than the daemon does in its sandbox.
-    match root::scripts::check_files(&script).err()? {
+    match root::scripts::check_files_of(&script, &[uid]).err()? {
         Distrust::Unsafe { why: Flaw::Unreadable(_), .. } => None,
         Distrust::Missing(path) if sandbox::hidden_directory(&path).is_some() => None,
         why @ Distrust::Missing(_) => Some(why.to_string()),

@@ -1,6 +1,7 @@
 //! Repeats the tests of what only a takeover would start: hooks, and proxies that run on the holder alone.
 //! A host that fails them is not ready, but a holder keeps its addresses.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use vipd_core::monitoring::status::Condition;
 use vipd_formats::config::{Config, ProxyKind, Run};
 use vipd_linux::lock;
 use vipd_linux::process::root::list::List;
+use vipd_linux::process::spawn;
 use vipd_linux::proxy::why_not_startable;
 use vipd_linux::system::clock;
 
@@ -33,9 +35,11 @@ impl Readiness {
         loop {
             let config = Arc::new(in_force.borrow_and_update().config.on_host(&shared.node));
             let repeat = async {
+                prepare_users(&config, true);
                 loop {
                     self.test_proxies(&config).await;
                     clock::next_period(INTERVAL).await;
+                    prepare_users(&config, false);
                     shared.events.hooks.check_scripts(&config).await;
                 }
             };
@@ -62,6 +66,14 @@ impl Readiness {
             new.since = known.iter().find(|old| old.text == new.text).unwrap_or(new).since;
         }
         *known = found;
+    }
+}
+
+/// Keeps the users of all scripts known, also in root's process for them.
+fn prepare_users(config: &Config, has_reloaded: bool) {
+    let users: BTreeSet<_> = config.scripts_with_user().into_iter().map(|one| one.user).collect();
+    for user in users {
+        tokio::spawn(spawn::prepare_user(user, has_reloaded));
     }
 }
 

@@ -12,8 +12,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::pipe;
 use tokio::time::{sleep, timeout};
 
+use crate::process::accounts::Account;
 use crate::process::root::scripts::PATH;
-use crate::process::spawn::{self, Account, Child, Options, Spawned};
+use crate::process::spawn::{self, Child, Options, Spawned};
 use crate::system::trust::{self, Distrust};
 
 use super::{Outcome, Tail};

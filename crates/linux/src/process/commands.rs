@@ -55,6 +55,9 @@ pub struct Request {
     /// Only for [`Service::Scripts`].
     #[serde(default)]
     pub user: String,
+    /// A request without a program only has its user looked up: anew if this is set.
+    #[serde(default)]
+    has_reloaded: bool,
 }
 
 /// The two processes that run commands for vipd.
@@ -117,7 +120,8 @@ pub(super) async fn start(
         connected => connected?,
     };
     let (argv, user) = (argv.to_vec(), user.unwrap_or_default().to_owned());
-    let request = Request { argv, env: options.env.clone(), input: options.input, user };
+    let env = options.env.clone();
+    let request = Request { argv, env, input: options.input, user, has_reloaded: false };
     stream.write_all(&line(&request)?).await?;
     let (answer, pipes) = loop {
         stream.readable().await?;
@@ -141,6 +145,12 @@ pub(super) async fn start(
     let child = Remote { stream, pid, received: Vec::new() };
     let input = pipes.next().map(Into::into);
     Ok(Some(Spawned { child, input, out: out.into(), err: err.into() }))
+}
+
+/// Has root's process look a user up.
+pub(super) async fn prepare_user(user: String, has_reloaded: bool) -> io::Result<()> {
+    let request = Request { argv: Vec::new(), env: None, input: false, user, has_reloaded };
+    UnixStream::connect(SCRIPTS_SOCKET).await?.write_all(&line(&request)?).await
 }
 
 impl Remote {
@@ -216,7 +226,7 @@ pub async fn serve(listener: std::os::unix::net::UnixListener, service: Service)
 }
 
 async fn execute(request: Request, service: Service) -> io::Result<Spawned<LocalChild>> {
-    let Request { argv, env, input, user } = request;
+    let Request { argv, env, input, user, .. } = request;
     let (account, options) = match service {
         Service::Commands => (None, Options { env, input, ..Options::default() }),
         Service::Scripts => {
@@ -239,7 +249,12 @@ async fn run(stream: UnixStream, service: Service) -> io::Result<()> {
     let (read, write) = stream.into_split();
     let mut lines = BufReader::new(read.take(MAX_INPUT)).lines();
     let Some(request) = lines.next_line().await? else { return Ok(()) };
-    let request = serde_json::from_str(&request)?;
+    let request: Request = serde_json::from_str(&request)?;
+    if request.argv.is_empty() && service == Service::Scripts {
+        let prepare = move || scripts::prepare(&List::read(), &request.user, request.has_reloaded);
+        return Ok(tokio::task::spawn_blocking(prepare).await?);
+    }
+
     let Spawned { mut child, input, out, err } = match execute(request, service).await {
         Ok(spawned) => spawned,
         Err(error) => {

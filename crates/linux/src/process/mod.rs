@@ -1,5 +1,6 @@
 //! Child processes, and the helpers that run them with other rights.
 
+pub(crate) mod accounts;
 pub mod commands;
 pub(crate) mod pidfd;
 pub mod program;

@@ -19,7 +19,6 @@
 
 #![allow(unsafe_code, reason = "fork, and system calls between fork and exec")]
 
-use std::ffi::CString;
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsFd as _, RawFd};
 use std::os::unix::net::UnixStream;
@@ -32,12 +31,13 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::Signal as NixSignal;
-use nix::unistd::{Gid, Uid, User};
+use nix::unistd::Uid;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::system::rights::{self, may_change_user};
 
+use super::accounts::{self, Account, Missing};
 use super::commands::{self, Remote};
 use super::pidfd::{self, Pidfd};
 
@@ -69,23 +69,7 @@ const SYSTEMD_VARIABLES: [&str; 14] = [
 /// Higher than any capability number; the loop over them stops at the kernel's last one.
 const CAP_END: libc::c_ulong = 64;
 
-/// A user, with everything that the child needs to change to it.
-#[derive(Clone, Debug)]
-pub(crate) struct Account {
-    name: String,
-    home: std::path::PathBuf,
-    uid: Uid,
-    gid: Gid,
-    groups: Vec<libc::gid_t>,
-}
-
-impl Account {
-    pub(crate) fn uid(&self) -> u32 {
-        self.uid.as_raw()
-    }
-}
-
-/// Looks up the user for a command; `None` means vipd's own user. May send network requests.
+/// The user for a command; `None` means vipd's own user. The first call may wait for the network.
 ///
 /// # Errors
 /// In words: the user does not exist, or vipd may not change to it.
@@ -102,23 +86,31 @@ pub(crate) fn account(user: Option<&str>) -> Result<Option<Account>, String> {
         }
         None => return Ok(None),
     };
-    let advice = if user.is_none() { ": add it, or name another one with `user`" } else { "" };
-    let found = User::from_name(name)
-        .map_err(|e| format!("user {name}: {e}"))?
-        .ok_or_else(|| format!("there is no user {name}{advice}"))?;
+    let found = accounts::find(name).map_err(|why| match why {
+        Missing::Unknown(_) if user.is_none() => {
+            format!("{why}: add it, or name another one with `user`")
+        }
+        Missing::Unknown(_) | Missing::Failed(..) => why.to_string(),
+    })?;
     if !may_change {
         return if found.uid == Uid::effective() { Ok(None) } else { Err(cannot_change_to(name)) };
     }
-    let c_name = CString::new(name).map_err(|_| format!("user {name:?} contains a zero byte"))?;
-    let groups = nix::unistd::getgrouplist(&c_name, found.gid)
-        .map_err(|e| format!("groups of user {name}: {e}"))?;
-    Ok(Some(Account {
-        name: found.name,
-        home: found.dir,
-        uid: found.uid,
-        gid: found.gid,
-        groups: groups.into_iter().map(Gid::as_raw).collect(),
-    }))
+    Ok(Some(found))
+}
+
+/// Looks a user of scripts up ahead of their runs, here and in root's process for them. With
+/// `has_reloaded`, what is known of it is renewed. Root's process forgets after 30 s without a request.
+pub async fn prepare_user(user: String, has_reloaded: bool) {
+    if has_reloaded {
+        accounts::expire(&user);
+    }
+
+    let name = user.clone();
+    let needs_root = move || accounts::find(&name).is_ok() && is_out_of_reach(&name);
+    if tokio::task::spawn_blocking(needs_root).await.unwrap_or(false) {
+        // The run of a script reports what is wrong.
+        let _ = commands::prepare_user(user, has_reloaded).await;
+    }
 }
 
 /// The error for a `user` that is out of reach.
@@ -129,10 +121,14 @@ pub(super) fn cannot_change_to(user: &str) -> String {
     format!("vipd may not change to user {user}: that needs CAP_SETUID and CAP_SETGID")
 }
 
-/// Whether vipd needs root's help to run a command as `user`. May send network requests.
+/// Whether vipd needs root's help to run a command as `user`. The first call may wait for the network.
 pub fn is_out_of_reach(user: &str) -> bool {
-    let is_other = |uid| uid != Uid::effective().as_raw();
-    !may_change_user() && crate::system::trust::uid(user).is_some_and(is_other)
+    !may_change_user() && accounts::find(user).is_ok_and(|found| found.uid != Uid::effective())
+}
+
+/// The id of a user of scripts. The first call may wait for the network.
+pub fn uid(user: &str) -> Option<u32> {
+    accounts::find(user).ok().map(|found| found.uid())
 }
 
 /// A running command. Dropping it kills its process group.

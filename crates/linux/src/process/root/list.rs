@@ -98,6 +98,11 @@ impl List {
         self.units.contains(name)
     }
 
+    /// Whether any script may run as this user.
+    pub(super) fn has_user(&self, name: &str) -> bool {
+        self.scripts.iter().any(|script| script.user == name)
+    }
+
     /// Checks that vipd may have this script run.
     ///
     /// # Errors

@@ -10,7 +10,8 @@ use std::path::Path;
 
 use vipd_formats::config::{Hook, Script};
 
-use crate::process::spawn::{self, Account, Options};
+use crate::process::accounts::{self, Account};
+use crate::process::spawn::{self, Options};
 use crate::system::trust::{self, Distrust};
 
 use super::list::List;
@@ -68,7 +69,9 @@ pub(in crate::process) fn permit(
     let recipient = recipient.map(|(_, value)| value.clone()).unwrap_or_default();
     let script = Script { user, recipient, argv };
     list.check_script(&script)?;
-    check_files(&script).map_err(|why| format!("refused: {why}"))?;
+    let account = spawn::account(Some(&script.user))?;
+    let uid = account.as_ref().map_or_else(|| nix::unistd::geteuid().as_raw(), Account::uid);
+    check_files_of(&script, &[uid]).map_err(|why| format!("refused: {why}"))?;
 
     let mut variables = variables(env, &script.recipient);
     if script.argv.first().is_some_and(|program| program == Hook::MAIL) {
@@ -80,7 +83,18 @@ pub(in crate::process) fn permit(
         leaves_children: true,
         ..Options::default()
     };
-    Ok((spawn::account(Some(&script.user))?, options))
+    Ok((account, options))
+}
+
+/// Looks a user of the list up, so that none of its scripts has to wait for that.
+pub(in crate::process) fn prepare(list: &List, user: &str, has_reloaded: bool) {
+    if !list.has_user(user) {
+        return;
+    }
+    if has_reloaded {
+        accounts::expire(user);
+    }
+    drop(accounts::find(user));
 }
 
 /// Checks that only root and the script's own user can change what it runs.
@@ -88,9 +102,16 @@ pub(in crate::process) fn permit(
 /// # Errors
 /// See [`Distrust`].
 pub fn check_files(script: &Script) -> Result<(), Distrust> {
-    let owners = Vec::from_iter(trust::uid(&script.user));
+    check_files_of(script, &Vec::from_iter(trust::uid(&script.user)))
+}
+
+/// The same if the id of that user is known.
+///
+/// # Errors
+/// See [`Distrust`].
+pub fn check_files_of(script: &Script, owners: &[u32]) -> Result<(), Distrust> {
     let Some((program, arguments)) = script.argv.split_first() else { return Ok(()) };
-    trust::check_program(Path::new(program), &owners)?;
+    trust::check_program(Path::new(program), owners)?;
     let name = program.rsplit('/').next().unwrap_or_default();
     if !INTERPRETERS.contains(&name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.')) {
         return Ok(());
@@ -98,7 +119,7 @@ pub fn check_files(script: &Script) -> Result<(), Distrust> {
     // After `-c` comes a command, which may begin with a path.
     let mut first_words = arguments.iter().filter_map(|word| word.split_whitespace().next());
     match first_words.find(|word| word.starts_with('/')) {
-        Some(file) => trust::check_file(Path::new(file), &owners).map(drop),
+        Some(file) => trust::check_file(Path::new(file), owners).map(drop),
         None => Ok(()),
     }
 }
