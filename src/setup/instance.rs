@@ -160,6 +160,13 @@ pub(crate) fn running() -> Vec<String> {
     names.filter_map(|socket| Some(socket.rsplit_once('/')?.0.to_owned())).collect()
 }
 
+/// The process of a node's vipd.
+pub(crate) fn pid(cluster: &str, node: &str) -> Option<i32> {
+    let sockets = sockets(&format!("{}/", name((cluster, node)))).ok()?;
+    let own = sockets.iter().find(|socket| is_vipd(socket))?;
+    Some(owner(own).ok()?.pid())
+}
+
 /// How the sockets of a node's vipd are named.
 pub(crate) fn name((cluster, node): (&str, &str)) -> String {
     format!("vipd/{cluster}/{node}")

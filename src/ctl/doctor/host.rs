@@ -152,7 +152,7 @@ pub(super) fn run_tests(config: &Config, status: Option<&Status>) -> Vec<Diagnos
 
 /// A note if the kernel or a container has refused to keep vipd in memory.
 fn unlocked_memory(config: &Config, status: &Status) -> Option<Diagnosis> {
-    let pid = instance::owner(&instance::name((&config.cluster, &status.node))).ok()?.pid();
+    let pid = instance::pid(&config.cluster, &status.node)?;
     let about = file::read_text(Path::new(&format!("/proc/{pid}/status")), file::STATE).ok()?;
     let locked = about.lines().find_map(|line| line.strip_prefix("VmLck:"))?;
     if locked.trim() != "0 kB" {
