@@ -309,11 +309,20 @@ fn check(check: &Check, patience: Duration) -> String {
     };
     let (every, hung) = (show(check.interval), show(check.hung_after_patience(patience)));
     format!(
-        "check {}: {}, every {every}; after {looks} or {hung} without an answer, {effect}{}",
+        "check {}: {}, every {every}; after {looks} or {hung} without an answer, {effect}{}{}",
         check.name,
         check.what.describe(),
+        if may_wait_in_proxy(check) { IN_PROXY } else { "" },
         super::local::only_on(&check.nodes)
     )
+}
+
+const IN_PROXY: &str = ". Through the proxy's unit, it may wait, and fails after 5s of refusals";
+
+fn may_wait_in_proxy(check: &Check) -> bool {
+    let is_strict = check.effect == Effect::Require || check.restart_proxy == Some(true);
+    let is_local = check.what.target().is_some_and(|to| to.ip().is_loopback());
+    matches!(check.what, super::Probe::Postgresql(_)) && is_local && !is_strict
 }
 
 fn hook(hook: &Hook) -> String {

@@ -114,7 +114,7 @@ impl Lifecycle {
         self.since
     }
 
-    pub(super) fn held_since(&self) -> Option<Instant> {
+    pub(crate) fn held_since(&self) -> Option<Instant> {
         self.is_active().then_some(self.since)
     }
 
