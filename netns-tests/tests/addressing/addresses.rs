@@ -376,8 +376,28 @@ fn output(host: &Host, argv: &[&str]) -> Result<String> {
 }
 
 #[test]
-fn servers_are_reached_from_the_own_address_whatever_prefix_the_file_has() -> Result {
-    for prefix in [23, 25] {
+fn a_prefix_that_is_wider_than_the_own_one_serves_its_whole_network() -> Result {
+    let cluster = Cluster::new("wider-prefix")?;
+    let far = cluster.lab.host("far", &["192.168.35.10/23"])?;
+    let group = Group::new(GROUP, 85).address(format!("{VIP}/23"));
+    let (vipd, _backup) = cluster.start(&Config::pair(group), GROUP)?;
+    cluster.watch.wait_holders(ip(VIP), &["hap1"], 10 * SECOND)?;
+
+    wait_until("an answer", 10 * SECOND, || {
+        Ok(far.run(&["ping", "-c1", "-W1", VIP])?.status.success())
+    })?;
+    let route = output(&cluster.hap1, &["ip", "route", "get", "192.168.34.20"])?;
+    assert!(route.contains("src 192.168.34.132"), "{route}");
+
+    let file = cluster.hap1.dir().join("vipd/vipd.toml").display().to_string();
+    let said = netns_tests::cluster::printed(&vipd.ctl(&["check", &file])?);
+    assert!(said.contains("wider network"), "{said}");
+    Ok(())
+}
+
+#[test]
+fn servers_are_reached_from_the_own_address_if_the_file_has_no_wider_prefix() -> Result {
+    for prefix in [24, 25] {
         let cluster = Cluster::new("other-prefix")?;
         let group = Group::new(GROUP, 85).address(format!("{VIP}/{prefix}"));
         let _daemons = cluster.start(&Config::pair(group), GROUP)?;

@@ -5,12 +5,6 @@ use netns_tests::Result;
 use super::chats::NGINX;
 use super::site::{SECOND, Site, request};
 
-/// Edits the file on all hosts.
-fn append(site: &Site, lines: &str) {
-    site.machines[0]
-        .sh(&format!("cp /etc/vipd/vipd.toml new; echo '{lines}' >>new; vipctl apply --yes new"));
-}
-
 fn wait_until_unsafe(site: &Site, reason: &str) {
     for machine in &site.machines {
         machine.wait_until(&format!("vipctl wait --timeout 1s 2>&1 | grep -q '{reason}'"));
@@ -38,7 +32,7 @@ fn a_host_whose_script_would_be_refused_is_not_safe() -> Result {
     for (name, dir) in [("start", "/usr/local/bin"), ("hidden", "/root")] {
         let hook =
             format!("[[hook]]\nname = \"{name}\"\nrun = [\"{dir}/on-state\"]\nuser = \"root\"");
-        append(&site, &hook);
+        site.append(&hook);
     }
     wait_until_safe(&site);
     let (second, changes) = (&site.machines[1], site.changes());
@@ -128,7 +122,7 @@ fn a_key_that_no_other_host_has_does_not_replace_the_old_one() -> Result {
         machine.sh("sed -i '$d' /etc/vipd/secret; ! vipctl reload 2>&1");
     }
     assert!(second.sh("! vipctl reload 2>&1").contains("none of the keys of hap1 and hap3"));
-    append(&site, "[http]\nport = 8113");
+    site.append("[http]\nport = 8113");
     second.wait_until("vipctl wait --timeout 1s 2>&1 | grep -q 'none of the keys'");
     site.machines[0].sh("vipctl config");
 

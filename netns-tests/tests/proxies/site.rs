@@ -14,14 +14,17 @@ pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const TIMEOUT: Duration = Duration::from_mins(1);
 /// How many clients HAProxy accepts.
 pub(super) const LIMIT: usize = 10;
-const FINISH: &str = r#"chroot "$root" systemctl disable haproxy nginx"#;
+const PACKAGES: &str =
+    "nginx socat redis-server vsftpd nslcd libnss-ldapd keepalived postgresql-client";
+const FINISH: &str =
+    r#"chroot "$root" systemctl disable haproxy nginx redis-server vsftpd nslcd keepalived"#;
 
 pub(super) struct Site {
     pub(super) machines: Vec<Machine>,
     pub(super) hosts: Vec<Host>,
     pub(super) client: Host,
     watch: Watch,
-    lab: Lab,
+    pub(super) lab: Lab,
 }
 
 impl Site {
@@ -74,7 +77,7 @@ impl Site {
         let host = self.lab.host(&format!("hap{n}"), &[&format!("192.168.34.{}/24", 131 + n)])?;
         self.watch.follow(&host)?;
 
-        let root = Rootfs::ensure_with("proxies-1", "nginx", FINISH).expect("a root file system");
+        let root = Rootfs::ensure_with("proxies-2", PACKAGES, FINISH).expect("a root file system");
         let netns = format!("/run/netns/{}", host.namespace());
         let machine = Machine::boot_from(&root, host.name(), Some(&netns)).expect("a host");
         let package = guide::package(self.lab.dir());
@@ -90,6 +93,26 @@ impl Site {
     pub(super) fn holder(&self) -> Option<usize> {
         let holders = self.watch.holders_now(IpAddr::V4(VIP));
         self.hosts.iter().position(|host| holders.contains(host.name()))
+    }
+
+    /// Adds lines to the file on all hosts.
+    pub(super) fn append(&self, lines: &str) {
+        self.machines[0].write("/root/lines", lines.as_bytes(), 0o644).expect("a file");
+        self.machines[0].sh("cd /root; cat /etc/vipd/vipd.toml lines >new; vipctl apply --yes new");
+    }
+
+    /// Waits until the cluster is safe, and returns the numbers of its holder and of a backup.
+    pub(super) fn settle(&self) -> (usize, usize) {
+        for machine in &self.machines {
+            machine.sh("vipctl wait");
+        }
+        let holder = self.holder().expect("a holder");
+        (holder, (holder + 1) % self.machines.len())
+    }
+
+    pub(super) fn wait_holder(&self, host: usize) -> Result {
+        let name = self.hosts[host].name();
+        self.watch.wait_holders(IpAddr::V4(VIP), &[name], TIMEOUT).map(drop)
     }
 
     /// How often a host has added or removed the address.

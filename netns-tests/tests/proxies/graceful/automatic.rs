@@ -119,6 +119,37 @@ fn a_client_on_the_old_host_makes_the_move_a_plain_one() -> Result {
     Ok(())
 }
 
+/// The commands that put `port` into a new bridge.
+fn bridge(name: &str, port: &str, address: &str) -> String {
+    format!(
+        "link add {name} up type bridge\nlink set {port} master {name}\naddress add {address} dev {name}\n"
+    )
+}
+
+#[test]
+fn a_client_behind_a_bridged_second_card_does_not_prevent_the_drain() -> Result {
+    let mut site = Site::start("second-card", Layout::Pair, KEY)?;
+    let old = site.nodes.hosts[site.old].clone();
+    old.plug("eth1", "second", &[])?;
+    old.ip(&bridge("br1", "eth1", "10.8.0.132/24"))?;
+
+    // This client reaches the floating address directly, and its answers take the second network.
+    let other = site.nodes.lab.host("other", &["192.168.34.11/24"])?;
+    other.plug("eth1", "second", &["10.8.0.11/24"])?;
+    other.ip(&format!("route add {VIP} dev eth0 src 10.8.0.11\n"))?;
+    for host in [&old, &other] {
+        for interface in ["all", "eth0"] {
+            host.sysctl(&format!("net/ipv4/conf/{interface}/rp_filter"), "0")?;
+        }
+    }
+    let (_of_other, before) = (Connection::open(&other, VIP.into(), DATABASE)?, site.connect()?);
+
+    let _command = site.begin(site.old, &["standby"])?;
+    site.wait_served_by(site.new)?;
+    assert_work(&before);
+    Ok(())
+}
+
 /// The opposite, a container that is the proxy, is `traffic::connections_to_a_container_are_counted_and_finish`.
 #[test]
 fn a_client_in_a_container_on_the_old_host_makes_the_move_a_plain_one() -> Result {
@@ -128,7 +159,8 @@ fn a_client_in_a_container_on_the_old_host_makes_the_move_a_plain_one() -> Resul
         let container = site.nodes.lab.host("box", &[])?;
         container.plug("eth1", "inner", &["172.17.0.2/16"])?;
         container.ip("route add default via 172.17.0.1\n")?;
-        old.plug("eth1", "inner", &["172.17.0.1/16"])?;
+        old.plug("veth1", "inner", &[])?;
+        old.ip(&bridge("br0", "veth1", "172.17.0.1/16"))?;
         old.sysctl("net/ipv4/ip_forward", "1")?;
         nft(
             &old,

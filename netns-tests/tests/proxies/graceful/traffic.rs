@@ -114,7 +114,7 @@ fn connections_to_a_container_are_counted_and_finish() -> Result {
         container.plug("eth1", &bridge, &["10.99.0.2/24", "fd00:99::2/64"])?;
         container.ip("route add default via 10.99.0.1\nroute add ::/0 via fd00:99::1\n")?;
         servers.push(Database::start(&container, DATABASE)?);
-        host.plug("eth1", &bridge, &["10.99.0.1/24", "fd00:99::1/64"])?;
+        host.plug("veth1", &bridge, &["10.99.0.1/24", "fd00:99::1/64"])?;
         host.sysctl("net/ipv4/ip_forward", "1")?;
         host.sysctl("net/ipv6/conf/all/forwarding", "1")?;
         nft(host, &rules)?;
