@@ -1,6 +1,6 @@
 //! Whether a host has the evidence to speak of the clients of a group.
 
-use crate::monitoring::status::{AddressAnswer, Name};
+use crate::monitoring::status::{AddressAnswer, Name, Role, Status};
 use crate::monitoring::verdict::{Host, HostState};
 
 use super::Poll;
@@ -9,7 +9,7 @@ use super::Poll;
 pub(super) enum Sight {
     /// It knows the holder, or that there is none.
     Clear,
-    /// The client probe will tell in a moment.
+    /// The client probe, or the silence of the others, will tell in a moment.
     Awaited,
     /// Only its own network may have failed.
     Blind,
@@ -22,8 +22,14 @@ impl Poll<'_> {
         if evidence.is_isolated && self.summary.is_cut_off() {
             return Sight::Blind;
         }
-        if self.group.holder.is_some() || self.unheard_nodes().next().is_none() {
+        if self.group.holder.is_some() {
             return Sight::Clear;
+        }
+        if self.unheard_nodes().next().is_none() {
+            // A host that has just lost its link still takes the others for heard.
+            let has_just_left =
+                self.details.role == Role::Init && self.now < self.details.since + Status::SILENCE;
+            return if has_just_left { Sight::Awaited } else { Sight::Clear };
         }
 
         match evidence.address {
