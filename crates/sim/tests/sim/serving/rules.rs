@@ -151,10 +151,8 @@ impl Story {
                 self.watch.worse_at[node] = now;
             }
 
-            // In this world, checks with `restart-proxy` cannot tell a hang from any other failure.
             let process = self.world.service().machines[node].process;
-            let is_unseen_hang = process == Process::Hung && self.file.contains("restart-proxy");
-            if process == Process::Running || is_unseen_hang {
+            if self.seems_to_run(node) {
                 self.watch.ran_at[node] = now;
             }
             if process != Process::Running {
@@ -186,6 +184,13 @@ impl Story {
         self.demand(Rule::NoBetterHost, had_hope, || format!("host {old} gave the address up"))
     }
 
+    /// In this world, checks with `restart-proxy` cannot tell a hang from any other failure.
+    fn seems_to_run(&self, node: usize) -> bool {
+        let process = self.world.service().machines[node].process;
+        process == Process::Running
+            || (process == Process::Hung && self.file.contains("restart-proxy"))
+    }
+
     /// Whether `other` could serve but for some failing checks, and `node` fails those and a further one.
     fn fails_more_checks(&self, node: usize, other: usize) -> bool {
         let machines = &self.world.service().machines;
@@ -193,7 +198,7 @@ impl Story {
             let mut names = machines[one].broken.difference(&machines[not].broken);
             names.any(|name| name.starts_with("disqualify"))
         };
-        let runs = self.may_serve(other) && machines[other].process == Process::Running;
+        let runs = self.may_serve(other) && self.seems_to_run(other);
         runs && only_on(node, other) && !only_on(other, node)
     }
 
