@@ -6,8 +6,8 @@ use crate::types::{Family, Priority, is_link_local};
 
 use super::value::show;
 use super::{
-    BgpPeer, Check, Config, Effect, Group, Hook, HookKind, Proxy, ProxyKind, Run, Safety, Style,
-    Tls, Transport,
+    BgpPeer, Check, Config, Effect, Group, Hook, HookKind, Probe, Product, Proxy, ProxyKind, Run,
+    Safety, Style, Tls, Transport,
 };
 
 impl Config {
@@ -30,7 +30,7 @@ impl Config {
         if !self.checks.is_empty() {
             out.push(String::new());
         }
-        out.extend(self.checks.iter().map(|one| check(one, self.check_patience(one))));
+        out.extend(self.checks.iter().map(|one| check(self, one)));
         if !self.hooks.is_empty() {
             out.push(String::new());
         }
@@ -277,7 +277,7 @@ fn bgp_peer(peer: &BgpPeer) -> String {
     format!("{} (AS {}){source}", peer.address.ip(), peer.asn)
 }
 
-fn check(check: &Check, patience: Duration) -> String {
+fn check(config: &Config, check: &Check) -> String {
     let groups = (!check.groups.is_empty()).then(|| check.groups.join(", "));
     let effect = match (check.effect, groups) {
         (Effect::Disqualify, groups) => {
@@ -307,22 +307,30 @@ fn check(check: &Check, patience: Duration) -> String {
         1 => "one failure".to_owned(),
         n => format!("{n} failures in a row"),
     };
-    let (every, hung) = (show(check.interval), show(check.hung_after_patience(patience)));
+    let hung = show(check.hung_after_patience(config.check_patience(check)));
+    let failure = if may_wait_in_proxy(config, check) {
+        "5s in which the proxy turns it away".to_owned()
+    } else {
+        format!("{looks} or {hung} without an answer")
+    };
     format!(
-        "check {}: {}, every {every}; after {looks} or {hung} without an answer, {effect}{}{}",
+        "check {}: {}, every {}; after {failure}, {effect}{}",
         check.name,
         check.what.describe(),
-        if may_wait_in_proxy(check) { IN_PROXY } else { "" },
+        show(check.interval),
         super::local::only_on(&check.nodes)
     )
 }
 
-const IN_PROXY: &str = ". Through the proxy's unit, it may wait, and fails after 5s of refusals";
+fn may_wait_in_proxy(config: &Config, check: &Check) -> bool {
+    let groups = config.groups.iter().filter(|group| check.is_about(&group.name));
+    let mut proxies = groups.filter_map(|group| group.proxy.as_ref());
+    let has_unit =
+        proxies.any(|proxy| proxy.unit().is_some() && proxy.product() != Product::Database);
 
-fn may_wait_in_proxy(check: &Check) -> bool {
     let is_strict = check.effect == Effect::Require || check.restart_proxy == Some(true);
     let is_local = check.what.target().is_some_and(|to| to.ip().is_loopback());
-    matches!(check.what, super::Probe::Postgresql(_)) && is_local && !is_strict
+    matches!(check.what, Probe::Postgresql(_)) && has_unit && is_local && !is_strict
 }
 
 fn hook(hook: &Hook) -> String {
