@@ -10,8 +10,6 @@ use nix::unistd::{Gid, Group, Uid, User};
 use tokio::net::UnixStream;
 use vipd_linux::system::peer_groups;
 
-use crate::setup::waiting::blocking;
-
 /// How long the lookup of a caller's name may take.
 const NAME_TIME: Duration = Duration::from_millis(500);
 
@@ -75,8 +73,9 @@ impl Caller {
         }
         let uid = Uid::from_raw(self.uid);
         // A command must not wait for a directory service.
-        let user = blocking(NAME_TIME, move || User::from_uid(uid)).await;
-        let user = user.ok().and_then(Result::ok).flatten();
+        let lookup = tokio::task::spawn_blocking(move || User::from_uid(uid).ok().flatten());
+        let user =
+            tokio::time::timeout(NAME_TIME, lookup).await.ok().and_then(Result::ok).flatten();
         user.map_or_else(|| format!("uid {}", self.uid), |user| user.name)
     }
 }
