@@ -17,6 +17,8 @@ use crate::common::{status_text, wait_status};
 const OF_KEEPALIVED: Ipv4Addr = Ipv4Addr::new(192, 168, 34, 86);
 const PG_ISREADY: &str = "/usr/lib/postgresql/15/bin/pg_isready";
 const WRITERS: u16 = 5000;
+/// Stands in for a replica, so that a host without the primary still has a server up.
+const REPLICA: &str = "backend replica\n server statistics 127.0.0.1:7000 check";
 /// The `maxconn` of a server.
 const POOL: usize = 90;
 
@@ -33,7 +35,7 @@ impl Stack {
     /// The writers' port leads to `server_port` of the primary.
     fn start(label: &str, server_port: u16) -> Result<Self> {
         let haproxy = guide::document("conf/reference/haproxy.cfg");
-        let haproxy = haproxy.replace(":5432 check", &format!(":{server_port} check"));
+        let haproxy = haproxy.replace(":5432 check", &format!(":{server_port} check")) + REPLICA;
         let setup = format!(
             "cat >/etc/haproxy/haproxy.cfg <<'END'\n{haproxy}\nEND\nsystemctl restart haproxy"
         );
