@@ -65,6 +65,9 @@ fn a_spare_in_maintenance_does_not_hide_a_server_that_dies() -> Result {
     let (holder, backup) = site.settle();
 
     site.machines[holder].sh("systemctl stop nginx");
+    // Neither does an order for the server that has died.
+    wait_status(&site.machines[holder], "no server behind HAProxy is up")?;
+    set_state(&site, holder, "maint");
     site.wait_holder(backup)
 }
 

@@ -32,27 +32,38 @@ pub(super) struct Haproxy {
     socket: PathBuf,
     backend: Option<(String, u32)>,
     clues: Clues,
-    last_up: LastUp,
+    memory: Memory,
 }
 
-/// The servers that were up when any last was, which show why none is.
-#[derive(Default)]
-struct LastUp(BTreeSet<String>);
+/// Which servers show why none is up.
+enum Memory {
+    Nothing,
+    /// These were up at the last run.
+    Up(BTreeSet<String>),
+    /// None is up since these were taken out. One that had failed before its order is not among them.
+    TakenOut(BTreeSet<String>),
+}
 
-impl LastUp {
+impl Memory {
     fn sign(&mut self, servers: &[Server]) -> Option<Sign> {
         let sign = sign(servers);
         if sign != Some(Sign::NoServerUp) {
             let is_up = |server: &&Server| matches!(server.state, State::Up | State::WithoutCheck);
-            self.0 = servers.iter().filter(is_up).map(Server::path).collect();
+            *self = Self::Up(servers.iter().filter(is_up).map(Server::path).collect());
             return sign;
         }
 
-        if self.0.is_empty() {
-            self.0 = taken_out_last(servers);
-        }
-        let is_cause = |server: &Server| server.is_taken_out && self.0.contains(&server.path());
-        if servers.iter().any(is_cause) { Some(Sign::ServersTakenOut) } else { sign }
+        let taken_out = servers.iter().filter(|server| server.is_taken_out);
+        let taken_out: BTreeSet<_> = taken_out.map(Server::path).collect();
+        let causes = match std::mem::replace(self, Self::Nothing) {
+            Self::Nothing => taken_out_last(servers),
+            Self::Up(last) => &last & &taken_out,
+            Self::TakenOut(causes) => causes,
+        };
+
+        let is_intended = !causes.is_disjoint(&taken_out);
+        *self = Self::TakenOut(causes);
+        if is_intended { Some(Sign::ServersTakenOut) } else { sign }
     }
 }
 
@@ -68,7 +79,7 @@ fn taken_out_last(servers: &[Server]) -> BTreeSet<String> {
 
 impl Haproxy {
     pub(super) fn new(socket: PathBuf, backend: Option<(String, u32)>) -> Self {
-        Self { socket, backend, clues: Clues::default(), last_up: LastUp::default() }
+        Self { socket, backend, clues: Clues::default(), memory: Memory::Nothing }
     }
 
     async fn ask(&self, question: &str) -> io::Result<String> {
@@ -152,7 +163,7 @@ impl Kind for Haproxy {
         if matches!(result, Err(ProbeError::Unknown(_))) {
             self.clues.sign = Some(Sign::NotCheckedYet);
         } else if self.backend.is_none() {
-            self.clues.sign = self.last_up.sign(&found);
+            self.clues.sign = self.memory.sign(&found);
             self.clues.lost_backends = lost_backends(&found);
             self.clues.working_backends =
                 working_backends(&found).into_iter().map(BackendId::of).collect();
@@ -214,18 +225,20 @@ mod tests {
     #[test]
     fn the_last_server_that_was_up_shows_whether_an_operator_is_at_work() {
         use State::{Down, Maintenance, Up};
-        let mut last_up = LastUp::default();
+        let mut memory = Memory::Nothing;
         for (first, second, expected) in [
             (Up, Up, Sign::ServerUp),
             (Maintenance, Maintenance, Sign::ServersTakenOut),
             (Down, Down, Sign::NoServerUp),
+            (Maintenance, Down, Sign::ServersTakenOut),
             (Up, Maintenance, Sign::ServerUp),
             (Down, Maintenance, Sign::NoServerUp),
+            (Maintenance, Maintenance, Sign::NoServerUp),
             (Down, Up, Sign::ServerUp),
             (Down, Maintenance, Sign::ServersTakenOut),
         ] {
             let table = [server("first", first, 0), server("second", second, 0)];
-            assert_eq!(last_up.sign(&table), Some(expected), "{first:?} {second:?}");
+            assert_eq!(memory.sign(&table), Some(expected), "{first:?} {second:?}");
         }
     }
 
@@ -233,7 +246,7 @@ mod tests {
     fn after_a_restart_of_vipd_the_latest_change_decides() {
         for (age, expected) in [(5, Sign::ServersTakenOut), (60, Sign::NoServerUp)] {
             let table = [server("dead", State::Down, 60), server("other", State::Maintenance, age)];
-            assert_eq!(LastUp::default().sign(&table), Some(expected));
+            assert_eq!(Memory::Nothing.sign(&table), Some(expected));
         }
     }
 
