@@ -83,6 +83,31 @@ fn short_connections_count_as_clients_beside_a_busy_address() -> Result {
 }
 
 #[test]
+fn clients_of_another_port_count_too() -> Result {
+    let (site, _clients) = pair("other-port", &[OTHER])?;
+    let ((holder, backup), changes) = (site.settle(), site.changes());
+    site.machines[holder].sh("systemd-run socat tcp-listen:25,fork,reuseaddr /dev/null");
+    let keep_connecting = || {
+        for _ in 0..2 * PROBE_TIME.as_secs() {
+            let connect = || Ok(TcpStream::connect_timeout(&(VIP, 25).into(), SECOND).is_ok());
+            run_in(site.client.namespace(), connect).expect("the client");
+            pause(SECOND / 2);
+        }
+    };
+    keep_connecting();
+
+    close_port(&site, holder, &VIP.to_string())?;
+    keep_connecting();
+    assert_eq!(site.changes(), changes, "they still get through");
+
+    // Without a new one, the firewall may have shut them out.
+    assert!(site.hosts[holder].run(&["nft", "delete table inet wall"])?.status.success());
+    pause(PROBE_TIME / 2);
+    close_port(&site, holder, &VIP.to_string())?;
+    site.wait_holder(backup)
+}
+
+#[test]
 fn an_address_that_has_changed_its_group_keeps_its_clients_when_the_old_group_moves() -> Result {
     let (site, _) = pair("regrouped", &[])?;
     site.append("[[group]]\nname = \"other\"\nvrid = 200\naddresses = [\"192.168.34.87/24\"]\n");

@@ -93,7 +93,7 @@ pub(crate) fn await_client(group: GroupId, address: SocketAddr, inbox: &Inbox) {
     let inbox = inbox.clone();
     tokio::spawn(async move {
         // Without an answer, the core believes the backups.
-        if gets_client(move || NewClients::watch(address), INTERVAL).await.unwrap_or(false) {
+        if let Ok(Found::Client) = find(move || NewClients::watch(address), INTERVAL).await {
             inbox.report(Event::ClientProbe(ProbeEvent::NewClient(group, address.ip()))).await;
         }
     });
@@ -106,26 +106,35 @@ pub(crate) fn find_client(group: GroupId, address: SocketAddr, inbox: &Inbox) {
     let inbox = inbox.clone();
     tokio::spawn(async move {
         // Without an answer, nothing proves that no client gets through.
-        if gets_client(move || NewClients::watch_all(address), INTERVAL).await.unwrap_or(true) {
-            inbox.report(Event::ClientProbe(ProbeEvent::MayHaveClient(group, address.ip()))).await;
-        }
+        let event = match find(move || NewClients::watch_all(address), INTERVAL).await {
+            Ok(Found::Client) | Err(_) => ProbeEvent::MayHaveClient(group, address.ip()),
+            Ok(Found::ClientOfOtherPort) => ProbeEvent::ClientOfOtherPort(group, address.ip()),
+            Ok(Found::Nobody) => return,
+        };
+        inbox.report(Event::ClientProbe(event)).await;
     });
 }
 
-async fn gets_client(
+enum Found {
+    Client,
+    ClientOfOtherPort,
+    Nobody,
+}
+
+async fn find(
     begin: impl FnOnce() -> io::Result<NewClients> + Send + 'static,
     interval: Duration,
-) -> io::Result<bool> {
+) -> io::Result<Found> {
     let until = clock::now() + CLIENT_WATCH_TIME;
     let mut watch = spawn_blocking(begin).await??;
     while clock::now() < until {
         tokio::time::sleep(interval).await;
 
         let poll = move || watch.has_any().map(|has_any| (!has_any).then_some(watch));
-        let Some(still_waiting) = spawn_blocking(poll).await?? else { return Ok(true) };
+        let Some(still_waiting) = spawn_blocking(poll).await?? else { return Ok(Found::Client) };
         watch = still_waiting;
     }
-    Ok(false)
+    Ok(if watch.has_other_ports() { Found::ClientOfOtherPort } else { Found::Nobody })
 }
 
 /// Sends the core what `read` finds. If that fails, the core asks again.

@@ -62,7 +62,7 @@ use layout::Footing;
 use lookout::Lookout;
 use network::Network;
 use question::{INTERVAL, RETRY};
-use reachability::Reachability;
+use reachability::{Reachability, Use};
 use reports::Reports;
 use tenure::Tenure;
 use vacancy::Vacancy;
@@ -188,7 +188,12 @@ impl ClientProbe {
             ProbeEvent::MayHaveClient(id, address) => {
                 if let Some(probe) = self.groups.get_mut(&id) {
                     probe.tenure.record_client();
-                    probe.reachability.record_use(address);
+                    probe.reachability.record_use(address, Use::Port);
+                }
+            }
+            ProbeEvent::ClientOfOtherPort(id, address) => {
+                if let Some(probe) = self.groups.get_mut(&id) {
+                    probe.reachability.record_use(address, Use::OtherPorts);
                 }
             }
             ProbeEvent::Ports(ports) => {
@@ -603,8 +608,10 @@ impl ClientProbe {
                     port.and_then(|port| probe.comparison.reply(me, port)) == Some(Reply::Accepted);
 
                 let mut limits = probe.reachability.update(now, (group, port), &all, &situation);
-                if let Some(address) = probe.reachability.take_watch(now).zip(port) {
-                    out.push(Action::AwaitClient(*id, address.into()));
+                if let Some(address) =
+                    port.and_then(|port| probe.reachability.take_watch(now, port))
+                {
+                    out.push(Action::AwaitClient(*id, address));
                 }
                 limits.lacks_listener = probe.lacks_listener(host, now, group);
                 limits.ports = probe.comparison.own_evidence();

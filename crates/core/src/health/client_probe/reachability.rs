@@ -1,7 +1,7 @@
 //! What follows for this host: whether it counts as unfit for a group, and whether it may preempt.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use vipd_formats::types::Instant;
@@ -72,6 +72,14 @@ enum Doubt {
     OfHost,
 }
 
+/// Where an address has had clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Use {
+    OtherPorts,
+    /// On the service's port.
+    Port,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Reachability {
     suspicion: Option<Suspicion>,
@@ -79,10 +87,12 @@ pub(super) struct Reachability {
     lacks_port: bool,
     /// An address whose port is silent for a backup, and may still be open to clients.
     silent: Option<IpAddr>,
-    /// The same address, if only its port is silent, and no client has ever used that but on other addresses.
+    /// The same address, if only its port is silent, and it was open without a client, unlike another one.
     unused: Option<IpAddr>,
-    /// The addresses on which that port has had a client on this host.
-    used: BTreeSet<IpAddr>,
+    /// The addresses that have had a client on this host.
+    used: BTreeMap<IpAddr, Use>,
+    /// The backups have reached the port on all addresses since this host took over, so clients could, too.
+    was_open: bool,
     watched_until: Instant,
     /// The addresses that have had a new client since their port fell silent.
     with_clients: BTreeSet<IpAddr>,
@@ -120,25 +130,29 @@ impl Reachability {
     }
 
     pub(super) fn is_used(&self, address: IpAddr) -> bool {
-        self.used.contains(&address)
+        self.used.get(&address) == Some(&Use::Port)
     }
 
     /// A first client during a silence is no sign that others have been shut out.
-    pub(super) fn record_use(&mut self, address: IpAddr) {
+    pub(super) fn record_use(&mut self, address: IpAddr, found: Use) {
         if self.unused != Some(address) {
-            self.used.insert(address);
+            let known = self.used.entry(address).or_insert(found);
+            *known = found.max(*known);
         }
     }
 
-    /// The address at which to watch for a new client from now on.
-    pub(super) fn take_watch(&mut self, now: Instant) -> Option<IpAddr> {
+    /// Where to watch for a new client from now on. If the address has had none on the service's `port`, it
+    /// matters whether it still gets those of any other, which is port 0.
+    pub(super) fn take_watch(&mut self, now: Instant, port: u16) -> Option<SocketAddr> {
         if now < self.watched_until || self.open_to_clients().is_some() {
             return None;
         }
 
         let address = self.silent?;
         self.watched_until = now + CLIENT_WATCH_TIME;
-        Some(address)
+        let has_other_clients = self.used.values().any(|found| *found == Use::Port);
+        let is_for_others = has_other_clients && self.used.get(&address) == Some(&Use::OtherPorts);
+        Some((address, if is_for_others && self.was_open { 0 } else { port }).into())
     }
 
     pub(super) fn record_client(&mut self, address: IpAddr) {
@@ -182,6 +196,9 @@ impl Reachability {
             self.with_clients.clear();
             self.watched_until = now;
         }
+
+        self.was_open =
+            group.is_active() && (self.was_open || reports::gets_further(sightings, Reach::Ip));
 
         if group.is_active() {
             self.judge_as_holder(now, (group, port), sightings, situation);
@@ -253,8 +270,10 @@ impl Reachability {
             let silent = all.find(lacks_answer);
             self.silent = silent.map(|one| one.address);
 
-            let has_clients = self.used.iter().any(|address| group.addresses.has(*address));
-            let is_unused = |one: &Sighting| one.reach == Reach::Ip && !self.is_used(one.address);
+            let has_clients = self.used.keys().any(|address| group.addresses.has(*address));
+            let is_unused = |one: &Sighting| {
+                self.was_open && one.reach == Reach::Ip && !self.used.contains_key(&one.address)
+            };
             self.unused = silent.filter(|one| has_clients && is_unused(one)).map(|one| one.address);
         }
 

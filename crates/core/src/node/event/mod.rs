@@ -206,6 +206,8 @@ pub enum ProbeEvent {
     NewClient(GroupId, IpAddr),
     /// The result of an [`Action::FindClient`].
     MayHaveClient(GroupId, IpAddr),
+    /// The same, if the address has clients only on other ports.
+    ClientOfOtherPort(GroupId, IpAddr),
 }
 
 /// How long an [`Action::AwaitClient`] and an [`Action::FindClient`] last.

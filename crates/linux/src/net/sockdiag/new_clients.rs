@@ -25,13 +25,14 @@ const RECEIVE_BUFFER: usize = 256 << 10;
 /// How long the kernel may take to list the connections.
 const LIMIT: Duration = Duration::from_secs(1);
 
-/// A watch over one address and port.
+/// A watch over one address and port. Port 0 stands for any.
 #[derive(Debug)]
 pub struct NewClients {
     address: SocketAddr,
     since: Instant,
     /// The clients that were connected then.
     old: BTreeSet<SocketAddr>,
+    has_other_ports: bool,
     own_addresses: Vec<IpAddr>,
     containers: Vec<Net>,
     ended: NetlinkSocket,
@@ -44,7 +45,7 @@ impl NewClients {
     /// The kernel refuses, or cannot list the connections in time.
     pub fn watch(address: SocketAddr) -> io::Result<Self> {
         let since = clock::now();
-        let old = clients(address, STATES)?.into_iter().collect();
+        let old = clients(address.ip(), STATES)?.into_iter().map(|(_, client)| client).collect();
         if clock::now() >= since + LIMIT {
             return Err(io::ErrorKind::TimedOut.into());
         }
@@ -64,6 +65,7 @@ impl NewClients {
             address,
             since,
             old,
+            has_other_ports: false,
             own_addresses: local::addresses(),
             containers: containers::networks(&[address.ip()])?,
             ended: NetlinkSocket::subscribe_to(
@@ -79,20 +81,28 @@ impl NewClients {
     /// # Errors
     /// The kernel refuses.
     pub fn has_any(&mut self) -> io::Result<bool> {
-        let mut found = clients(self.address, CLIENT_MAY_WAIT)?;
+        let mut found = clients(self.address.ip(), CLIENT_MAY_WAIT)?;
 
         // A program may close a socket long after its connection was reset, so that no list had it.
         let watched_for = clock::now().since(self.since);
         self.ended.drain(|message| {
             if let Some((socket, silent_for)) = read_ended(message)
-                && socket.local() == self.address
+                && socket.local().ip() == self.address.ip()
                 && silent_for < watched_for
             {
-                found.push(socket.remote());
+                found.push((socket.local().port(), socket.remote()));
             }
         });
 
-        Ok(found.iter().any(|client| !self.old.contains(client) && self.is_remote(client.ip())))
+        found.retain(|(_, client)| !self.old.contains(client) && self.is_remote(client.ip()));
+        let is_watched = |port: u16| [0, port].contains(&self.address.port());
+        self.has_other_ports |= found.iter().any(|(port, _)| !is_watched(*port));
+        Ok(found.iter().any(|(port, _)| is_watched(*port)))
+    }
+
+    /// Whether [`NewClients::has_any`] has found such a client on another port of the address.
+    pub fn has_other_ports(&self) -> bool {
+        self.has_other_ports
     }
 
     /// A listener has no remote address.
@@ -102,9 +112,12 @@ impl NewClients {
     }
 }
 
-fn clients(address: SocketAddr, states: u32) -> io::Result<Vec<SocketAddr>> {
-    let client = |socket: SocketId| (socket.local() == address).then(|| socket.remote());
-    SockDiag::open(LIMIT)?.sockets(&[address.ip()], states, clock::now() + LIMIT, client)
+/// Each with the port to which it is connected.
+fn clients(address: IpAddr, states: u32) -> io::Result<Vec<(u16, SocketAddr)>> {
+    let client = |socket: SocketId| {
+        (socket.local().ip() == address).then(|| (socket.local().port(), socket.remote()))
+    };
+    SockDiag::open(LIMIT)?.sockets(&[address], states, clock::now() + LIMIT, client)
 }
 
 /// The socket in the report of an ended connection, and how long ago that began or last received data.
