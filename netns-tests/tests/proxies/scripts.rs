@@ -133,5 +133,11 @@ fn a_reload_gives_a_script_the_new_groups_of_its_user() -> Result {
     site.settle();
     let groups = groups_of_hook(&site, holder)?;
     assert!(groups.contains("2002") && !groups.contains("2001"), "{groups}");
+
+    // So does a directory that was down at the reload, and is back.
+    site.machines[backup].sh("usermod -aG second deploy");
+    pause(25 * SECOND);
+    site.settle();
+    assert!(groups_of_hook(&site, backup)?.contains("2002"));
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Remembers the users of scripts, so that no run waits for a directory service.
 //!
 //! The list of a user's groups comes from every source in `nsswitch.conf`, also for root. If LDAP is silent,
-//! each lookup takes many seconds. So a user is looked up once, on a thread of its own, and again after a reload.
+//! each lookup takes many seconds. So users are looked up ahead of the runs, each on a thread of its own.
 
 use std::collections::BTreeMap;
 use std::ffi::CString;
@@ -49,20 +49,29 @@ pub(super) enum Missing {
     Failed(String, String),
 }
 
+/// What becomes of the result of a lookup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Lookup {
+    /// It only adds groups. While a directory is down, a lookup succeeds without those that it has.
+    Supplement,
+    /// It replaces what is known, and runs wait a moment for it.
+    Fresh,
+}
+
 #[derive(Debug)]
 struct Entry {
     found: Result<Account, Missing>,
-    /// When the lookup began that is under way.
-    lookup_since: Option<Instant>,
-    is_outdated: bool,
+    /// The lookup that is under way, and when it began.
+    running: Option<(Lookup, Instant)>,
+    wanted: Option<Lookup>,
 }
 
-/// The account of a user. This blocks only while a lookup is young.
+/// The account of a user. This blocks only while a fresh lookup is young.
 pub(super) fn find(name: &str) -> Result<Account, Missing> {
-    if needs_lookup(name) {
+    if let Some(kind) = take_lookup(name) {
         let own = name.to_owned();
-        if std::thread::Builder::new().spawn(move || look_up(&own)).is_err() {
-            look_up(name);
+        if std::thread::Builder::new().spawn(move || look_up(&own, kind)).is_err() {
+            look_up(name, kind);
         }
     }
 
@@ -70,37 +79,42 @@ pub(super) fn find(name: &str) -> Result<Account, Missing> {
     loop {
         let entry = all.get(name).ok_or_else(|| Missing::Unknown(name.to_owned()))?;
         let limit = if entry.found.is_ok() { GROUPS_TIME } else { USER_TIME };
-        let left = entry.lookup_since.map(|since| (since + limit).since(clock::now()));
-        let Some(left) = left.filter(|left| !left.is_zero()) else { return entry.found.clone() };
+        let left = match entry.running {
+            Some((Lookup::Fresh, since)) => (since + limit).since(clock::now()),
+            Some((Lookup::Supplement, _)) | None => Duration::ZERO,
+        };
+        if left.is_zero() {
+            return entry.found.clone();
+        }
         all = CHANGED.wait_timeout(all, left).unwrap_or_else(PoisonError::into_inner).0;
     }
 }
 
 /// Has a user looked up again when it is next needed.
-pub(super) fn expire(name: &str) {
-    if let Some(entry) = lock(&KNOWN).get_mut(name) {
-        entry.is_outdated = true;
-    }
+pub(super) fn expire(name: &str, has_reloaded: bool) {
+    let kind = if has_reloaded { Lookup::Fresh } else { Lookup::Supplement };
+    update(name, |entry| entry.wanted = entry.wanted.max(Some(kind)));
 }
 
-/// Whether the caller must look the user up. Nobody else does that meanwhile.
-fn needs_lookup(name: &str) -> bool {
+/// The lookup that the caller must make. Nobody else makes one meanwhile.
+fn take_lookup(name: &str) -> Option<Lookup> {
     let mut all = lock(&KNOWN);
     let entry = all.entry(name.to_owned()).or_insert_with(|| Entry {
         found: Err(Missing::Failed(name.to_owned(), "its lookup takes too long".to_owned())),
-        lookup_since: None,
-        is_outdated: true,
+        running: None,
+        wanted: None,
     });
-
-    let is_needed = entry.lookup_since.is_none() && (entry.is_outdated || entry.found.is_err());
-    if is_needed {
-        entry.lookup_since = Some(clock::now());
-        entry.is_outdated = false;
+    if entry.running.is_some() {
+        return None;
     }
-    is_needed
+
+    let wanted = entry.wanted.take();
+    let kind = if entry.found.is_err() { Lookup::Fresh } else { wanted? };
+    entry.running = Some((kind, clock::now()));
+    Some(kind)
 }
 
-fn look_up(name: &str) {
+fn look_up(name: &str, kind: Lookup) {
     let local = with_local_groups(name);
     update(name, |entry| {
         // What an earlier lookup has found is more complete.
@@ -111,8 +125,14 @@ fn look_up(name: &str) {
 
     let complete = local.and_then(with_all_groups);
     update(name, |entry| {
-        entry.found = complete;
-        entry.lookup_since = None;
+        entry.running = None;
+        if kind == Lookup::Fresh {
+            entry.found = complete;
+        } else if let (Ok(known), Ok(new)) = (&mut entry.found, complete) {
+            known.groups.extend(new.groups);
+            known.groups.sort_unstable();
+            known.groups.dedup();
+        }
     });
 }
 

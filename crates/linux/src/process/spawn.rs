@@ -99,11 +99,9 @@ pub(crate) fn account(user: Option<&str>) -> Result<Option<Account>, String> {
 }
 
 /// Looks a user of scripts up ahead of their runs, here and in root's process for them. With
-/// `has_reloaded`, what is known of it is renewed. Root's process forgets after 30 s without a request.
+/// `has_reloaded`, it may also lose groups. Root's process forgets after 30 s without a request.
 pub async fn prepare_user(user: String, has_reloaded: bool) {
-    if has_reloaded {
-        accounts::expire(&user);
-    }
+    accounts::expire(&user, has_reloaded);
 
     let name = user.clone();
     let needs_root = move || accounts::find(&name).is_ok() && is_out_of_reach(&name);

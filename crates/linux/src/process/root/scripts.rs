@@ -88,13 +88,10 @@ pub(in crate::process) fn permit(
 
 /// Looks a user of the list up, so that none of its scripts has to wait for that.
 pub(in crate::process) fn prepare(list: &List, user: &str, has_reloaded: bool) {
-    if !list.has_user(user) {
-        return;
+    if list.has_user(user) {
+        accounts::expire(user, has_reloaded);
+        drop(accounts::find(user));
     }
-    if has_reloaded {
-        accounts::expire(user);
-    }
-    drop(accounts::find(user));
 }
 
 /// Checks that only root and the script's own user can change what it runs.
