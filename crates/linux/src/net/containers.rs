@@ -26,7 +26,8 @@ pub(super) fn networks(addresses: &[IpAddr]) -> io::Result<Vec<Net>> {
             continue;
         };
 
-        let ports = all.iter().filter(|port| port.master == Some(interface.index));
+        let ports =
+            all.iter().filter(|port| port.master == Some(interface.index) && port.is_operational);
         if is_inner(interface.kind, &interface.name, ports.map(|port| (port.kind, &*port.name))) {
             networks.push(network);
         }
@@ -41,7 +42,9 @@ fn is_inner<'a>(kind: Kind, name: &str, mut ports: impl Iterator<Item = (Kind, &
     }
 
     let leads_out = |port: &str| is_card(port) && !is_of_engine(name);
-    ports.all(|(kind, port)| kind == Kind::Tun || (kind == Kind::Veth && !leads_out(port)))
+    ports.all(|(kind, port)| {
+        matches!(kind, Kind::Tun | Kind::Dummy) || (kind == Kind::Veth && !leads_out(port))
+    })
 }
 
 /// Whether a bridge has a name that Docker or Podman gives.
@@ -58,7 +61,7 @@ mod tests {
 
     #[test]
     fn a_network_with_a_card_is_no_network_of_containers() {
-        let guests = [(Kind::Veth, "veth1a2b"), (Kind::Tun, "vnet0")];
+        let guests = [(Kind::Veth, "veth1a2b"), (Kind::Tun, "vnet0"), (Kind::Dummy, "lxdbr0-mtu")];
         assert!(is_inner(Kind::Bridge, "lxcbr0", guests.into_iter()));
         for card in [(Kind::Other, "eno2"), (Kind::Vlan, "vlan7"), (Kind::Veth, "eth1")] {
             assert!(!is_inner(Kind::Bridge, "br1", guests.into_iter().chain([card])), "{card:?}");

@@ -46,6 +46,7 @@ const IF_OPER_UP: u8 = 6;
 pub(crate) enum Kind {
     Bond,
     Bridge,
+    Dummy,
     Hsr,
     Ipvlan,
     Macvlan,
@@ -63,6 +64,7 @@ impl Kind {
         match text_value(name.unwrap_or_default()).as_str() {
             "bond" => Self::Bond,
             "bridge" => Self::Bridge,
+            "dummy" => Self::Dummy,
             "hsr" => Self::Hsr,
             "ipvlan" => Self::Ipvlan,
             "macvlan" => Self::Macvlan,
