@@ -1,8 +1,10 @@
-//! Root's scripts on a takeover: one that restarts the proxy, and one beside a silent directory service.
+//! Scripts on a takeover: one that restarts the proxy, and one beside a silent outside service.
 
+use std::net::TcpListener;
 use std::time::Duration;
 
-use netns_tests::{Result, Stamp, pause, wait_until};
+use netns_tests::netns::run_in;
+use netns_tests::{Error, Result, Stamp, pause, wait_until};
 
 use super::chats::NGINX;
 use super::site::{SECOND, Site, TIMEOUT};
@@ -121,6 +123,19 @@ fn a_hook_does_not_wait_for_a_stuck_directory_service() -> Result {
     assert!(groups.contains("2001"), "{groups}");
     assert!(Stamp::now().since(began) < 10 * SECOND, "the client of nslcd gives up after 10 s");
     Ok(())
+}
+
+#[test]
+fn a_script_does_not_wait_for_a_silent_webhook() -> Result {
+    let site = with_hook("silent-webhook", DEPLOY, "deploy", PRINT_GROUPS)?;
+    let listen = || TcpListener::bind("0.0.0.0:8080").map_err(Error::io("listen"));
+    let _server = run_in(site.client.namespace(), listen)?;
+    site.append("[[hook]]\nurl = \"http://192.168.34.10:8080/\"\ntimeout = \"10m\"\n");
+    let (holder, backup) = site.settle();
+
+    // The second takeover comes after a call of the webhook on that host.
+    groups_of_hook(&site, backup)?;
+    groups_of_hook(&site, holder).map(drop)
 }
 
 #[test]

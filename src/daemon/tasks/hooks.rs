@@ -1,6 +1,6 @@
 //! Calls hooks without delaying anybody. Each group has a queue, and events without a group have
 //! one. The calls of a queue run one after the other, those of different queues at the same time.
-//! A slow hook with `background` leaves its queue and runs on.
+//! A slow webhook, or a slow script with `background`, leaves its queue and runs on.
 //!
 //! A full queue drops its oldest event, because the current state of a group matters most.
 
@@ -36,6 +36,10 @@ const AT_ONCE: usize = 8;
 const IN_BACKGROUND: usize = 64;
 /// How long a queue waits for such a call, so that quick scripts still run in order.
 const HEAD_START: Duration = Duration::from_millis(200);
+/// The same for a webhook. Its server must not hold up a script that starts or stops the service.
+const WEBHOOK_HEAD_START: Duration = Duration::from_secs(1);
+/// Calls of webhooks that may run or wait for their turn outside the queues.
+const WEBHOOKS: usize = 256;
 /// How long the last calls may take when vipd ends. Its unit allows more time than that.
 const LAST_CALLS: Duration = Duration::from_secs(10);
 /// The kind of a result that is not from a call, but from checking a script.
@@ -53,9 +57,10 @@ struct Shared {
     all: Mutex<All>,
     permits: Semaphore,
     background_permits: Arc<Semaphore>,
+    webhook_permits: Arc<Semaphore>,
     /// How many queues and calls in the background are running.
     busy: watch::Sender<usize>,
-    /// Each running call for `active` has a reference to this.
+    /// Each running script for `active` has a reference to this.
     activation: Arc<()>,
 }
 
@@ -83,6 +88,8 @@ struct HookQueue {
 struct HookStats {
     status: HookStatus,
     failing_since: Option<Instant>,
+    /// Keeps the calls of a webhook in their order, for each group.
+    turns: BTreeMap<Option<String>, Arc<tokio::sync::Mutex<()>>>,
     /// Since when the script would not be run, and why.
     refusal: Option<(Instant, String)>,
 }
@@ -95,6 +102,7 @@ impl Hooks {
             all: Mutex::default(),
             permits: Semaphore::new(AT_ONCE),
             background_permits: Arc::new(Semaphore::new(IN_BACKGROUND)),
+            webhook_permits: Arc::new(Semaphore::new(WEBHOOKS)),
             busy: watch::Sender::new(0),
             activation: Arc::default(),
         }))
@@ -323,7 +331,7 @@ impl Shared {
             };
             let (event, at) = next;
             for hook in hooks.iter().filter(|hook| event.is_for(hook)) {
-                if hook.background {
+                if hook.background || matches!(hook.what, HookKind::Post { .. }) {
                     self.call_in_background(hook.clone(), event.clone(), at).await;
                     continue;
                 }
@@ -337,16 +345,29 @@ impl Shared {
 
     /// Starts a call, and returns when it has ended or has had its head start.
     async fn call_in_background(self: &Arc<Self>, hook: Hook, event: HookEvent, at: Timestamp) {
-        let Ok(permit) = Arc::clone(&self.background_permits).acquire_owned().await else { return };
+        let is_webhook = matches!(hook.what, HookKind::Post { .. });
+        let permits = if is_webhook { &self.webhook_permits } else { &self.background_permits };
+        let Ok(permit) = Arc::clone(permits).acquire_owned().await else { return };
+        let turn = if is_webhook { self.turn(&hook, &event) } else { Arc::default() };
+
         self.busy.send_modify(|busy| *busy += 1);
         let shared = Arc::clone(self);
         let call = tokio::spawn(async move {
+            let _turn = turn.lock().await;
             shared.call(&hook, &event, at, hook.timeout).await;
             drop(permit);
             shared.busy.send_modify(|busy| *busy -= 1);
         });
+
         // The task records its own result.
-        let _ = tokio::time::timeout(HEAD_START, call).await;
+        let head_start = if is_webhook { WEBHOOK_HEAD_START } else { HEAD_START };
+        let _ = tokio::time::timeout(head_start, call).await;
+    }
+
+    fn turn(&self, hook: &Hook, event: &HookEvent) -> Arc<tokio::sync::Mutex<()>> {
+        let mut all = self.lock();
+        let Some(hook_stats) = all.stats.get_mut(&hook.name) else { return Arc::default() };
+        Arc::clone(hook_stats.turns.entry(event.note.group.clone()).or_default())
     }
 
     /// Makes one call; `None` if the hook's style has no name for the event.
@@ -359,7 +380,8 @@ impl Shared {
     ) -> Option<HookCall> {
         let call = self.prepare(hook, event, at)?;
         let is_for_active = matches!(event.what, EventKind::State { now: State::Active, .. });
-        let _activation = is_for_active.then(|| Arc::clone(&self.activation));
+        let is_script = matches!(hook.what, HookKind::Run { .. });
+        let _activation = (is_for_active && is_script).then(|| Arc::clone(&self.activation));
 
         let begun = clock::now();
         let outcome = match &hook.what {
