@@ -97,6 +97,7 @@ impl Site {
 
     /// Adds lines to the file on all hosts.
     pub(super) fn append(&self, lines: &str) {
+        let lines = format!("{lines}\n");
         self.machines[0].write("/root/lines", lines.as_bytes(), 0o644).expect("a file");
         self.machines[0].sh("cd /root; cat /etc/vipd/vipd.toml lines >new; vipctl apply --yes new");
     }
