@@ -1,7 +1,7 @@
 //! Does the slow work that the core asks for.
 //!
 //! The request is an [`Action`]. [`Work::begin`] starts a task for it and never waits. The task has a
-//! time limit, and reports its result as an [`Event`] with [`Inbox::report`]. After a failure the core
+//! time limit, and reports its result as an [`Event`] with `Inbox::report`. After a failure the core
 //! decides whether and when to ask again. Work whose result the core does not wait for repeats itself:
 //! a [`Store`](crate::daemon::state::store::Store), and the end of [`stale_sessions`].
 
