@@ -53,9 +53,14 @@ pub(super) fn excuse(record: &Record, story: &Story, breach: &Breach) -> Option<
     };
     let has_failed_check = |host| has_had(host, FailCheck);
     let old_holder = record.holder_at(at.before(NEAR / 100));
-    let is_port_unseen = (story.has(Feature::RateLimit) || has_had(holder, BanHosts))
-        && suffers(&[ClosePort])
-        && record.fails((VIP, first_ports(story)[0]).into(), &(at.before(NEAR)..at));
+    // The port of the new holder was then closed before it had the address, and no host had a better one.
+    let has_left_ban = record
+        .planned_move_at(at)
+        .is_some_and(|planned| record.suffers(at, planned.from, &[BanHosts]));
+    let is_port_unseen =
+        (story.has(Feature::RateLimit) || has_had(holder, BanHosts) || has_left_ban)
+            && suffers(&[ClosePort])
+            && record.fails((VIP, first_ports(story)[0]).into(), &(at.before(NEAR)..at));
     let is_application_unwatched =
         suffers(&[LoseApplication]) && !story.has(Feature::ApplicationCheck);
 
