@@ -47,8 +47,7 @@ impl Config {
     /// Whether vipd writes `graceful` for a group by itself. A service that it does not know may need a second
     /// connection, as FTP does, which would reach the new holder.
     pub fn should_drain(&self, group: &Group) -> bool {
-        let is_known =
-            group.proxy.as_ref().is_some_and(|proxy| proxy.product() != Product::Unknown);
+        let is_known = group.proxy.as_ref().is_some_and(super::Proxy::is_known);
         is_known && self.why_not_recommend_drain(group).is_none()
     }
 

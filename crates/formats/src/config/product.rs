@@ -89,6 +89,12 @@ impl Proxy {
         if let ProxyKind::Unit(unit) = &self.what { Some(unit) } else { None }
     }
 
+    /// Whether vipd knows what its clients do. Postfix needs no rule of its own, and so is no product.
+    pub(super) fn is_known(&self) -> bool {
+        self.product() != Product::Unknown
+            || self.unit().is_some_and(|unit| unit.contains("postfix"))
+    }
+
     /// Whether it is the unit of a database server, whose files an operator may be at work on.
     pub fn is_database_server(&self) -> bool {
         let is_beside = |unit: &str| BESIDE_DATABASES.iter().any(|word| unit.contains(word));

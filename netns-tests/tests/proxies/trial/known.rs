@@ -125,6 +125,11 @@ fn apache_gives_up_a_port_and_later_its_workers_hang() -> Result {
 }
 
 #[test]
+fn postfix_drains_for_a_preferred_host() -> Result {
+    passes(&story(Postfix, &[], &[(Prefer, Backup)]))
+}
+
+#[test]
 fn postfix_crashes_and_hangs() -> Result {
     passes(&story(Postfix, &[], &[(Crash, Holder), (Hang, Holder)]))
 }
