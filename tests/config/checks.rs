@@ -225,6 +225,11 @@ fn the_printed_time_for_a_hang_includes_a_long_lease() {
     for (lease, time) in [("220ms", "1.8s"), ("3s", "4.3s")] {
         let text = format!("cluster = {{ name = 'lb', secret = '/s', lease = '{lease}' }}\n{rest}");
         let meaning = parse(&text).unwrap().0.meaning().join("\n");
+        assert!(meaning.contains("after 5s in which the proxy turns it away"), "{meaning}");
+
+        // This check may not wait in the proxy.
+        let strict = text.replace("[[check]]", "[[check]]\nrestart-proxy = true");
+        let meaning = parse(&strict).unwrap().0.meaning().join("\n");
         assert!(meaning.contains(&format!("{time} without an answer")), "{meaning}");
     }
 }
