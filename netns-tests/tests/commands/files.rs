@@ -82,6 +82,22 @@ fn a_host_that_was_away_takes_the_file_unless_its_own_was_edited() -> Result {
 }
 
 #[test]
+fn the_advice_for_an_edited_file_gives_it_to_all_hosts() -> Result {
+    let mut cluster = started("in-place")?;
+    let new = file(&cluster, 200);
+    cluster.hosts[0].write("vipd/vipd.toml", &new)?;
+    wait_condition(cluster.vipd(0), "file-not-loaded", FOLLOW)?;
+
+    let edited = path(&cluster, 0).display().to_string();
+    let status = cluster.vipd(0).status()?.to_string();
+    assert!(status.contains(&format!("run `vipctl apply {edited}`")), "{status}");
+
+    cluster.ctl(0, &["apply", &edited, "--yes"])?;
+    assert_eq!([1, 2].map(|n| stored(&cluster, n)), [new.clone(), new]);
+    wait_same(&mut cluster, 10 * SECOND)
+}
+
+#[test]
 fn a_file_is_refused_if_a_host_that_runs_would_not_get_it() -> Result {
     let mut cluster = ThreeNodes::new("closed", Kind::Vrrp)?;
     let old = cluster.config_of(&[0, 1]);

@@ -30,13 +30,25 @@ pub(crate) struct Version {
     hash: u64,
     secret: PathBuf,
     keys: Vec<KeyId>,
+    nodes: Vec<String>,
 }
 
 impl Version {
     pub(crate) fn new(config: &Config, keys: Option<&Keyring>) -> Self {
         let mut keys: Vec<_> = keys.into_iter().flat_map(Keyring::ids).collect();
         keys.sort_unstable();
-        Self { hash: config.file_hash(), secret: config.secret.clone().unwrap_or_default(), keys }
+
+        Self {
+            hash: config.file_hash(),
+            secret: config.secret.clone().unwrap_or_default(),
+            keys,
+            nodes: config.nodes.iter().map(|node| node.name.clone()).collect(),
+        }
+    }
+
+    /// Whether `host` can send a file to the others.
+    fn can_apply(&self, host: &str) -> bool {
+        !self.keys.is_empty() && self.nodes.iter().any(|node| config::same_host(node, host))
     }
 }
 
@@ -170,14 +182,15 @@ impl FileOnDisk {
     fn difference_condition(&self, status: &Status) -> Option<Condition> {
         let (since, difference) = lock(&self.difference).clone()?;
         let secret = lock(&self.loaded).secret.clone();
+        let can_apply = lock(&self.loaded).can_apply(&self.host);
 
         let mut lost = Vec::new();
         if let Difference::Keys(Some(keys)) = &difference {
             lost = status.lost_with(keys);
         }
         let fact = match &difference {
-            Difference::Edited => message::File::Edited(&self.path),
-            Difference::Mistakes => message::File::Mistakes(&self.path),
+            Difference::Edited => message::File::Edited { path: &self.path, can_apply },
+            Difference::Mistakes => message::File::Mistakes { path: &self.path, can_apply },
             Difference::Refused(why) => message::File::NotForThisHost { path: &self.path, why },
             Difference::Keys(_) if lost.is_empty() => message::File::KeysEdited(&secret),
             Difference::Keys(_) => message::File::KeysOfNobody { path: &secret, hosts: &lost },
@@ -238,6 +251,27 @@ mod tests {
         [[node]]\nname = \"hap2\"\naddress = \"192.168.34.133\"
         [[group]]\nname = \"postgres\"\nvrid = 85\naddresses = [\"192.168.34.85/24\"]
     ";
+
+    #[test]
+    fn an_edited_file_is_to_be_applied_where_that_is_possible() {
+        let config = config::parse(&format!("cluster = {{ name = \"lb\" }}\n{FILE}")).unwrap().0;
+        let keys = Keyring::parse("0123456789abcdef".repeat(4).as_bytes()).unwrap();
+        let rows = [
+            ("hap1", Some(&keys), "`vipctl apply /etc/lb.toml`"),
+            ("hap1", None, "`vipctl reload`"),
+            ("witness", Some(&keys), "`vipctl reload`"),
+        ];
+
+        for (host, keys, command) in rows {
+            let file =
+                FileOnDisk::new(Path::new("/etc/lb.toml"), host, Version::new(&config, keys));
+            for difference in [Difference::Edited, Difference::Mistakes] {
+                file.compare(Err(difference));
+                let text = file.difference_condition(&Status::default()).unwrap().text;
+                assert!(text.contains(command), "{host}: {text}");
+            }
+        }
+    }
 
     #[test]
     fn files_that_differ_from_those_in_force_are_reported() {

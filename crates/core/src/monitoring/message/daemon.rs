@@ -252,8 +252,8 @@ const STAYS: &str = "The previous configuration is in force";
 
 /// A configuration file or a key on this host that is not in force.
 pub enum File<'a> {
-    Edited(&'a Path),
-    Mistakes(&'a Path),
+    Edited { path: &'a Path, can_apply: bool },
+    Mistakes { path: &'a Path, can_apply: bool },
     NotForThisHost { path: &'a Path, why: &'a str },
     KeysEdited(&'a Path),
     OtherKeys(&'a Path),
@@ -265,23 +265,35 @@ pub enum File<'a> {
     UnusedWitness(&'a str),
 }
 
+/// A reload would leave the other hosts with the old file. But a witness cannot apply one, and neither
+/// can hosts without a cluster key.
+fn load_command(path: &Path, can_apply: bool) -> String {
+    if can_apply {
+        format!("`vipctl apply {}`", path.display())
+    } else {
+        "`vipctl reload`".to_owned()
+    }
+}
+
 impl From<File<'_>> for Words {
     fn from(fact: File<'_>) -> Self {
-        const CORRECT: &str = "Run `vipctl check`, correct the file, then run `vipctl reload`";
         match fact {
-            File::Edited(path) => info(
+            File::Edited { path, can_apply } => info(
                 Name::FileNotLoaded,
                 format!(
-                    "{} was edited and is not loaded yet. {STAYS}. Run `vipctl check`, then \
-                     `vipctl reload`",
-                    path.display()
+                    "{} was edited and is not loaded yet. {STAYS}. To load it, run {}",
+                    path.display(),
+                    load_command(path, can_apply)
                 ),
             ),
-            File::Mistakes(path) => warn(
+            File::Mistakes { path, can_apply } => warn(
                 Name::FileNotLoaded,
                 format!("{} was edited and has mistakes", path.display()),
                 format!("{STAYS}, but vipd would not start again"),
-                CORRECT,
+                format!(
+                    "Run `vipctl check`, correct the file, then run {}",
+                    load_command(path, can_apply)
+                ),
             ),
             File::NotForThisHost { path, why } => warn(
                 Name::FileNotLoaded,
@@ -328,7 +340,7 @@ impl From<File<'_>> for Words {
                     Name::ReloadRefused,
                     format!("the last reload was refused: {why}"),
                     format!("{STAYS}, but the next start of vipd reads the new file"),
-                    CORRECT,
+                    "Run `vipctl check`, correct the file, then run `vipctl reload`",
                 )
             }
             File::RefusedByWitness(why) => error(
