@@ -55,6 +55,12 @@ fn a_key_that_only_root_may_read_is_said_to_wait_for_a_reload() -> Result {
     let problems = "vipctl status --json | grep -o 'cannot-restart\\|file-not-loaded'";
     host.wait_until(problems);
     assert_eq!(host.sh(problems), "file-not-loaded");
+    host.sh("vipctl status --json | grep -q 'cannot tell whether the other hosts would accept'");
+
+    host.sh("cd /etc/vipd; mv secret right; tr 0 f <right | install -m 600 /dev/stdin secret");
+    assert!(host.sh("! vipctl reload 2>&1").contains("none of the keys"));
+    host.sh("cd /etc/vipd; mv right secret");
+
     host.sh("systemctl reload vipd; systemctl restart vipd");
     host.sh(SAME_FILE);
     assert_eq!(host.sh(&format!("{problems} || true")), "");

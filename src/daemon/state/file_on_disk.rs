@@ -192,6 +192,7 @@ impl FileOnDisk {
             Difference::Edited => message::File::Edited { path: &self.path, can_apply },
             Difference::Mistakes => message::File::Mistakes { path: &self.path, can_apply },
             Difference::Refused(why) => message::File::NotForThisHost { path: &self.path, why },
+            Difference::Keys(None) => message::File::KeysUnread(&secret),
             Difference::Keys(_) if lost.is_empty() => message::File::KeysEdited(&secret),
             Difference::Keys(_) => message::File::KeysOfNobody { path: &secret, hosts: &lost },
             Difference::OtherKeys => message::File::OtherKeys(&secret),

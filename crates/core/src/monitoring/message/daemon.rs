@@ -256,6 +256,7 @@ pub enum File<'a> {
     Mistakes { path: &'a Path, can_apply: bool },
     NotForThisHost { path: &'a Path, why: &'a str },
     KeysEdited(&'a Path),
+    KeysUnread(&'a Path),
     OtherKeys(&'a Path),
     KeysOfNobody { path: &'a Path, hosts: &'a [&'a str] },
     Unusable(Why<'a>),
@@ -304,6 +305,15 @@ impl From<File<'_>> for Words {
             File::KeysEdited(path) => info(
                 Name::FileNotLoaded,
                 format!("{} was edited and is not loaded yet. Run `vipctl reload`", path.display()),
+            ),
+            File::KeysUnread(path) => info(
+                Name::FileNotLoaded,
+                format!(
+                    "{} has changed, and only root can read it, so vipd cannot tell whether the other \
+                     hosts would accept its keys. Before you restart this host, run `vipctl reload`, \
+                     which refuses a wrong key",
+                    path.display()
+                ),
             ),
             File::OtherKeys(path) => warn(
                 Name::FileNotLoaded,
