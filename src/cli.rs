@@ -267,10 +267,18 @@ impl Common {
         self.socket.clone().unwrap_or_else(|| self.runtime_dir.join(SOCKET))
     }
 
-    /// The same on a host that is a witness.
+    /// Whether that is the socket of `vipd.service`, because the command line names no other.
+    pub fn has_default_socket(&self) -> bool {
+        self.socket.is_none() && self.runtime_dir.as_os_str() == RUNTIME_DIR
+    }
+
+    /// The path of the socket on a host that is a witness.
     pub fn witness_socket(&self) -> PathBuf {
-        let is_default = self.socket.is_none() && self.runtime_dir.as_os_str() == RUNTIME_DIR;
-        if is_default { PathBuf::from(WITNESS_RUNTIME_DIR).join(SOCKET) } else { self.socket() }
+        if self.has_default_socket() {
+            PathBuf::from(WITNESS_RUNTIME_DIR).join(SOCKET)
+        } else {
+            self.socket()
+        }
     }
 }
 

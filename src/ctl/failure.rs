@@ -6,7 +6,8 @@ use std::path::Path;
 use vipd_linux::state::secret::SecretError;
 
 use crate::api::client::ClientError;
-use crate::cli::{CONFIG_FILE, exit};
+use crate::cli::{CONFIG_FILE, Common, exit};
+use crate::setup::removed;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -17,6 +18,12 @@ pub(super) enum Failure {
     Client(#[from] ClientError),
     #[error(transparent)]
     Secret(#[from] SecretError),
+    #[error(
+        "This host was removed from its cluster, so vipd does not run here. The other hosts serve the \
+         clients\nYou can uninstall vipd. To let this host join again, move {CONFIG_FILE} away, and run \
+         `vipctl node add NAME ADDRESS` on another host"
+    )]
+    Removed,
     /// The command line names something that does not exist.
     #[error("{0}")]
     Usage(String),
@@ -25,10 +32,21 @@ pub(super) enum Failure {
 }
 
 impl Failure {
+    /// Names the cause if vipd does not run because this host was removed.
+    pub(super) fn or_removal(self, common: &Common) -> Self {
+        let is_off =
+            matches!(self, Self::Client(ClientError::NoSocket(_) | ClientError::NotListening(_)));
+        if is_off && common.has_default_socket() && removed::is_this_host() {
+            Self::Removed
+        } else {
+            self
+        }
+    }
+
     pub(super) fn exit_status(&self) -> u8 {
         match self {
             Self::Client(e) if !e.is_refusal() => exit::NOT_ASKED,
-            Self::Usage(_) => exit::NOT_ASKED,
+            Self::Removed | Self::Usage(_) => exit::NOT_ASKED,
             Self::Client(_) | Self::Secret(_) | Self::Output(_) | Self::Other(_) => exit::FAILED,
         }
     }

@@ -88,7 +88,7 @@ pub fn main() -> ExitCode {
         Err(Failure::Output(e)) if e.kind() == io::ErrorKind::BrokenPipe => {
             return exit::OK.into();
         }
-        Err(failure) => failure,
+        Err(failure) => failure.or_removal(&args.common),
     };
     let hint = match &failure {
         Failure::Client(ClientError::NoSocket(_))
@@ -98,7 +98,11 @@ pub fn main() -> ExitCode {
         }
         Failure::Client(ClientError::NoSocket(_)) => first_step(),
         Failure::Output(e) | Failure::Secret(SecretError::Io { source: e, .. }) => next_step(e),
-        Failure::Client(_) | Failure::Secret(_) | Failure::Usage(_) | Failure::Other(_) => "",
+        Failure::Client(_)
+        | Failure::Secret(_)
+        | Failure::Removed
+        | Failure::Usage(_)
+        | Failure::Other(_) => "",
     };
     print_error(&args.common, &format!("{failure}{hint}"));
     failure.exit_status().into()

@@ -32,6 +32,7 @@ use crate::cli::{self, exit};
 
 use crate::setup::load::{LoadError, load};
 use crate::setup::options::{Options, StartError};
+use crate::setup::removed;
 use crate::setup::startup::{self, SignalRequest, Signals, Started};
 use kernel::cleanup;
 use service::start::start;
@@ -58,7 +59,9 @@ pub fn run(args: &cli::Vipd) -> ExitCode {
             // Root may not open the files of the daemon there. If this fails, the clean-up says so.
             let _ = rights::become_service();
         }
-        return clean_up(args);
+        let code = clean_up(args);
+        removed::end_retries();
+        return code;
     }
     if args.copy_keys {
         return match key_copies::refresh() {

@@ -3,6 +3,7 @@
 pub(crate) mod instance;
 pub(crate) mod load;
 pub(crate) mod options;
+pub(crate) mod removed;
 pub(crate) mod startup;
 pub(crate) mod uses;
 pub(crate) mod waiting;

@@ -74,6 +74,10 @@ fn invite(member: &nspawn::Host, new: &nspawn::Host, arguments: &str) {
     new.write("/root/token", token.as_bytes(), 0o600).unwrap_or_else(|e| panic!("{e}"));
 }
 
+/// Passes if vipd has refused to start, and systemd neither shows a failure nor will try again.
+const AT_REST: &str = "[ $(systemctl show --value -p ExecMainStatus vipd) = 78 ] && \
+    [ $(systemctl is-active vipd vipd-cleanup vipd-retry@vipd.timer | sort -u) = inactive ]";
+
 /// In the second round, the hosts have seen each of the files before.
 #[test]
 fn two_hosts_join_at_once_through_different_members() -> Result {
@@ -97,10 +101,15 @@ fn two_hosts_join_at_once_through_different_members() -> Result {
             "for i in $(seq 50); do vipctl node remove --yes hap3 && exit; sleep 0.2; done; exit 1",
         );
         for removed in [three, four] {
+            removed.wait_until(AT_REST);
+            let status = removed.sh("vipctl status 2>&1 || echo $?");
+            assert!(status.contains("This host was removed") && status.ends_with('3'), "{status}");
+
             let refused = "systemctl stop vipd; ! systemctl start vipd && \
                            systemctl show --value -p ExecMainStatus vipd";
             assert_eq!(removed.sh(refused), "78", "it does not try again");
-            removed.sh("rm /etc/vipd/vipd.toml");
+            removed.wait_until(AT_REST);
+            removed.sh("systemctl -q is-enabled vipd; rm /etc/vipd/vipd.toml");
         }
     }
     Ok(())
