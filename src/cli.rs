@@ -329,7 +329,8 @@ pub enum Command {
     ///
     /// For scripts that reboot or upgrade hosts in turn: run it on the host that has just returned,
     /// be it a node or a witness. It also waits for vipd to start. When the time is up, it says what
-    /// is missing, and exits with 1, or with 3 if vipd does not answer.
+    /// is missing, and exits with 1, or with 3 if vipd does not answer. On a host that has not been
+    /// set up, or was removed, it exits with 3 at once.
     Wait {
         /// Give up after this time
         #[arg(long, value_name = "SECONDS", default_value = "120", value_parser = whole_seconds)]

@@ -104,6 +104,7 @@ fn two_hosts_join_at_once_through_different_members() -> Result {
             removed.wait_until(AT_REST);
             let status = removed.sh("vipctl status 2>&1 || echo $?");
             assert!(status.contains("This host was removed") && status.ends_with('3'), "{status}");
+            assert_eq!(removed.sh("timeout 20 vipctl wait 2>&1 || echo $?"), status);
 
             let refused = "systemctl stop vipd; ! systemctl start vipd && \
                            systemctl show --value -p ExecMainStatus vipd";
@@ -120,6 +121,14 @@ fn a_new_host_joins_with_a_token_that_works_once() -> Result {
     let lab = Lab::new("join")?;
     let (machines, _hosts) = machines(&lab, 3)?;
     let [one, _, new] = &*machines else { panic!("three hosts") };
+
+    // `wait` gives up at once without a file, unless a unit is going to start.
+    let wait = "timeout 20 vipctl wait --timeout 1000 2>&1 || echo $?";
+    let printed = new.sh(wait);
+    assert!(printed.contains("no configuration yet") && printed.ends_with('3'), "{printed}");
+    new.sh("systemctl enable vipd");
+    assert!(new.sh("! vipctl wait --timeout 2 2>&1").contains("waiting: vipd does not answer"));
+    new.sh("systemctl disable vipd");
 
     // Only root can have a token, and only vipd can have its file replaced.
     let refused = "usermod -aG vipd-monitor,vipd-operator nobody; \

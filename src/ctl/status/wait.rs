@@ -2,19 +2,21 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
+use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use vipd_core::monitoring::status::{DaemonState, Ready, Reported, Standing, Status};
 use vipd_formats::types::Instant;
-use vipd_linux::system::clock;
+use vipd_linux::system::{autostart, clock, image};
 
 use crate::api::client::{Client, ClientError};
 use crate::api::summary::{Group, Host, HostState, State, Summary, is_as_intended, votes_now};
-use crate::cli::{Common, exit};
+use crate::cli::{CONFIG_FILE, Common, WITNESS_RUNTIME_DIR, exit};
 use crate::ctl::failure::Failure;
 use crate::ctl::is_witness;
 use crate::ctl::terminal::{json, print};
+use crate::setup::removed;
 
 /// The pause between two questions for the status.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -50,6 +52,11 @@ pub(in crate::ctl) async fn wait(common: &Common, timeout: Duration) -> Result<u
                 {
                     return Err(error.into());
                 }
+
+                let is_absent = matches!(error, ClientError::NoSocket(_));
+                if is_absent && cannot_start(common) {
+                    return Err(error.into());
+                }
                 ("vipd does not answer".to_owned(), error.into())
             }
         };
@@ -63,6 +70,25 @@ pub(in crate::ctl) async fn wait(common: &Common, timeout: Duration) -> Result<u
         }
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+/// Whether it is useless to wait for the vipd of the package.
+fn cannot_start(common: &Common) -> bool {
+    // Nothing is known about the file of another daemon. In a container, vipd waits for its file.
+    if !common.has_default_socket() || image::is_inside() {
+        return false;
+    }
+
+    let is_file_missing = matches!(Path::new(CONFIG_FILE).try_exists(), Ok(false));
+    if !is_file_missing {
+        return removed::is_this_host();
+    }
+
+    // A unit may have been given another file, or may be waiting for this one.
+    let is_starting = common.runtime_dir.exists() || Path::new(WITNESS_RUNTIME_DIR).exists();
+    let will_start =
+        || ["vipd.service", "vipd-witness.service"].into_iter().any(autostart::is_enabled);
+    !is_starting && !will_start()
 }
 
 fn success(summary: &Summary) -> String {
