@@ -62,7 +62,25 @@ fn assert_kept(dir: &Dir, name: &str, bytes: &[u8], (condition, suffix): (&str, 
 
 const DAMAGED: (&str, &str) = ("stored-file-damaged", "bad");
 const NEWER: (&str, &str) = ("stored-file-newer", "newer");
-const CUT: (&str, &str) = ("stored-file-cut", "cut");
+
+/// The same for a file with an incomplete line, which is only an event.
+fn assert_cut(dir: &Dir, name: &str, bytes: &[u8]) {
+    let (good, copy) = (dir.read(name), format!("{name}.cut"));
+    let path = dir.path.join(&copy);
+    dir.write(name, bytes);
+
+    let state = dir.start();
+    let [event] = &state.take_events()[..] else { panic!("{name}: not one event") };
+    assert_eq!(event.kind.as_str(), "stored-file-cut");
+    assert!(event.text.contains(path.to_str().unwrap()), "{event:?}");
+    assert_eq!(dir.read(&copy), bytes);
+    assert_eq!((state.conditions(), state.take_events()), (vec![], vec![]), "{name}");
+
+    let state = dir.start();
+    assert_eq!((state.conditions(), state.take_events()), (vec![], vec![]), "{name}, second start");
+    fs::remove_file(path).unwrap();
+    dir.write(name, good);
+}
 
 #[test]
 fn every_damaged_cut_or_newer_file_is_kept_and_reported_until_its_copy_is_removed() {
@@ -79,8 +97,12 @@ fn every_damaged_cut_or_newer_file_is_kept_and_reported_until_its_copy_is_remove
                 assert_kept(&dir, name, b"{\"format\": 3, \"other\": []}", NEWER);
             }
             if good.trim_ascii().starts_with(b"{") {
-                let cut = if file.shape == Shape::Log { CUT } else { DAMAGED };
-                assert_kept(&dir, name, &good[..good.len() - 5], cut);
+                let cut = &good[..good.len() - 5];
+                if file.shape == Shape::Log {
+                    assert_cut(&dir, name, cut);
+                } else {
+                    assert_kept(&dir, name, cut, DAMAGED);
+                }
                 let later = [b"{\"format\":99,", &good.trim_ascii()[1..]].concat();
                 assert_kept(&dir, name, &later, NEWER);
             }
@@ -123,9 +145,9 @@ fn what_a_power_loss_leaves_of_an_append_is_no_warning_and_displaces_no_other_co
     let known = History::open_events(&dir.path).1;
     for end in [&b"{\"id\":17,\"wa"[..], b"{\"id\":1\0\0\0", b"\0\0\0\0", b"{\"text\":\"\xc3"] {
         dir.write("events", [&dir.read("events"), end].concat());
-        let all = dir.start().conditions();
-        assert_eq!(names(&all), [CUT.0, DAMAGED.0]);
-        assert_eq!(all[0].severity, Severity::Info);
+        let state = dir.start();
+        assert_eq!(names(&state.conditions()), [DAMAGED.0]);
+        assert_eq!(state.take_events()[0].severity, Severity::Info);
         assert_eq!(History::open_events(&dir.path).1, known);
     }
     assert!(!dir.has("events.bad.2"));

@@ -81,6 +81,10 @@ impl Service {
         let Shared { node, events, inbox, .. } = &*self.shared;
         // A host that is being stopped speaks only once more, when it knows whether it is the last.
         while !notify::is_stopping() {
+            for note in self.files.dir.take_events() {
+                events.note(note);
+            }
+
             let config = self.shared.config();
             if let Ok(status) = self.status_for_verdict().await {
                 for note in self.monitoring.look(&config, &status, &events.hooks, inbox).await {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use vipd_core::commands::rollout::file::Applied;
 use vipd_core::monitoring::message::{Purpose, Stored, Unused};
-use vipd_core::monitoring::status::{Condition, Severity};
+use vipd_core::monitoring::status::{Condition, Note, Severity};
 use vipd_core::node::event::leased::Leased;
 use vipd_formats::config;
 use vipd_linux::state::stored::{self, Flaw, Found, Shape, StoredFile, copies, directory};
@@ -100,6 +100,8 @@ pub struct StateDir {
     /// Held during a look at the disk, so that an earlier look does not replace a later one.
     looking: Mutex<()>,
     conditions: Mutex<Vec<Condition>>,
+    /// The events that nobody has recorded yet: one for each file at most.
+    events: Mutex<Vec<Note>>,
 }
 
 impl StateDir {
@@ -119,6 +121,7 @@ impl StateDir {
             found: Mutex::new(directory::adopt(dir).into_iter().collect()),
             looking: Mutex::default(),
             conditions: Mutex::default(),
+            events: Mutex::default(),
         };
         let adopted = [directory::MARKER.name, directory::CONFIRMED.name];
         this.set_aside(|file, purpose| purpose != Purpose::Trace && !adopted.contains(&file.name));
@@ -134,9 +137,22 @@ impl StateDir {
     fn set_aside(&self, is_due: impl Fn(&StoredFile, Purpose) -> bool) {
         for (path, (file, purpose)) in &self.files {
             let found = if is_due(file, *purpose) { file.set_aside(path) } else { None };
-            lock(&self.found).extend(found.map(|found| (path.clone(), found)));
+            let Some(found) = found else { continue };
+
+            if let Found { flaw: Flaw::Cut, copy: Ok(copy) } = &found {
+                let copies = [copy.display().to_string()];
+                let unused = Unused { file: path, purpose: *purpose, copies: Ok(&copies) };
+                lock(&self.events).push(Note::new(clock::now(), Stored::Cut(unused)));
+            }
+            lock(&self.found).insert(path.clone(), found);
         }
         self.look();
+    }
+
+    /// The events since the last call. A line that a power loss has cut needs no attention, so it is
+    /// told once, and is no condition.
+    pub fn take_events(&self) -> Vec<Note> {
+        std::mem::take(&mut lock(&self.events))
     }
 
     /// What the start has found wrong with the file at `path`, in a few words.
@@ -182,7 +198,12 @@ impl StateDir {
                 Err(_) => return None,
             };
             for copy in listed {
-                if copy.flaw >= Flaw::Damaged || now.saturating_sub(copy.made) < MENTIONED {
+                let is_shown = match copy.flaw {
+                    Flaw::Cut => false,
+                    Flaw::Outdated => now.saturating_sub(copy.made) < MENTIONED,
+                    Flaw::Damaged | Flaw::Newer => true,
+                };
+                if is_shown {
                     let path = copy.path.display().to_string();
                     kept.entry((copy.of, copy.flaw)).or_default().push(path);
                 }
