@@ -551,7 +551,9 @@ fn started_by_hand_as_root_vipd_runs_a_script_as_nobody_or_says_why_not() {
 fn check_doctor_and_apply_see_a_file_as_the_daemon_will() {
     let host = serving("");
     host.sh("install -m 777 /bin/true /opt/open; install -m 700 /bin/true /opt/closed");
-    host.sh("install /bin/true /home/mine; printf '#!/bin/sh\\nkillall -0 systemd' >/opt/alive");
+    // The host has no killall, so `kill` prints the denial.
+    host.sh("printf '#!/bin/sh\\nkillall -0 systemd || kill -0 1' >/opt/alive");
+    host.sh("install /bin/true /home/mine");
     host.sh("chmod 755 /opt/alive; cp /etc/vipd/vipd.toml /opt/good.toml");
     let rows = [
         ("[[hook]]\nrun = ['/opt/open']", "hook open: vipd would refuse to run it"),
@@ -585,6 +587,12 @@ fn check_doctor_and_apply_see_a_file_as_the_daemon_will() {
     assert!(host.sh("vipctl check").contains("`killall`, which fails in the sandbox"));
     host.sh("vipctl reload");
     host.wait_until("vipctl status --json | grep -q 'in a sandbox; if it needs more rights'");
+
+    // Other failures have nothing to do with rights.
+    configure(&host, &alone("[[check]]\nrun = ['/bin/sh', '-c', 'echo it expires; exit 1']"));
+    host.sh("vipctl reload");
+    host.wait_until("vipctl status --json | grep -q ': it expires'");
+    assert!(!host.sh("vipctl status --json || true").contains("more rights"));
 
     host.sh("systemctl stop vipd; sed -i s/hap1/hap1-sync/ /opt/good.toml /etc/vipd/vipd.toml");
     assert!(host.sh("vipctl check /opt/good.toml").contains("warning: this host is called hap1"));

@@ -10,9 +10,19 @@ use crate::process::spawn::Child;
 
 use super::{Kind, Limit, ProbeError, ProbeResult};
 
-/// What common programs print if they lack a right. The last one is from `killall`.
-const DENIALS: [&str; 4] =
-    ["not permitted", "Permission denied", "Read-only file", "no process found"];
+/// What common programs print if they lack a right, in lower case.
+const DENIALS: [&str; 7] = [
+    "not permitted",
+    "permission denied",
+    "read-only file",
+    // systemctl
+    "access denied",
+    "authentication required",
+    // sudo
+    "no new privileges",
+    // killall
+    "no process found",
+];
 
 pub(super) struct Run {
     argv: Vec<String>,
@@ -29,14 +39,15 @@ impl Run {
 
     /// Why a script that works in root's shell may fail here. One that has passed has what it needs.
     fn hint(&self, output: &str) -> &'static str {
-        if self.user.is_some() || self.has_passed {
+        let output = output.to_lowercase();
+        let is_denied = DENIALS.iter().any(|words| output.contains(words));
+
+        if !is_denied || self.user.is_some() || self.has_passed {
             ""
         } else if commands::are_sandboxed() {
             " (it runs as vipd-commands in a sandbox; if it needs more rights, set `user`)"
-        } else if DENIALS.iter().any(|words| output.contains(words)) {
-            " (it does not run as root; if it needs more rights, set `user`)"
         } else {
-            ""
+            " (it does not run as root; if it needs more rights, set `user`)"
         }
     }
 }
