@@ -62,29 +62,24 @@ pub(super) async fn advice(config: &Config, me: &str) -> String {
     }
     let Some(firewall) = Firewall::find(config).await else { return String::new() };
 
-    let mut commands: Vec<_> = openings.iter().flat_map(|one| firewall.commands(one)).collect();
-    let by_hand =
-        "Also allow ping, and add the rules to the file that the firewall loads at boot.\n";
-    let (name, more) = match firewall {
-        Firewall::Ufw { .. } => ("ufw", ""),
-        Firewall::Firewalld(_) => {
-            commands.push("firewall-cmd --reload".to_owned());
-            ("firewalld", "")
-        }
-        Firewall::Iptables => ("iptables", by_hand),
-        Firewall::Nftables(_) => ("nftables", by_hand),
-        Firewall::Unknown => {
-            return format!(
-                "vipd cannot tell what the firewall of this host lets in. The other hosts need UDP and \
-                 TCP port {}, IP protocol 112 (VRRP) and ping.\n\n",
-                config.port
-            );
-        }
+    let Some((name, steps)) = firewall.steps(&openings) else {
+        return format!(
+            "vipd cannot tell what the firewall of this host lets in. The other hosts need UDP and \
+             TCP port {}, IP protocol 112 (VRRP) and ping.\n\n",
+            config.port
+        );
     };
     format!(
-        "This host runs {name}. Unless you have already let the other hosts in, run:\n  sudo {}\n{more}\n",
-        commands.join("\n  sudo ")
+        "This host runs {name}. Unless you have already let the other hosts in, run:\n{steps}\n"
     )
+}
+
+/// The same for a host that is going to join, which probably has the firewall of this one.
+pub(super) async fn advice_for_new_host(config: &Config, host: &str) -> String {
+    let Some(firewall) = Firewall::find(config).await else { return String::new() };
+    let Some((name, steps)) = firewall.steps(&openings(config, host)) else { return String::new() };
+
+    format!("If {host} runs {name} with the same setup, run this there before it joins:\n{steps}\n")
 }
 
 fn openings(config: &Config, me: &str) -> BTreeSet<Opening> {
@@ -154,6 +149,25 @@ impl Firewall {
         };
         let is_unread = has_failed("iptables", &iptables) || has_failed("nft", &nftables);
         is_unread.then_some(Self::Unknown)
+    }
+
+    /// Its name, and the lines that tell an operator how to open it. `None` if it is unknown.
+    fn steps(&self, openings: &BTreeSet<Opening>) -> Option<(&'static str, String)> {
+        let mut commands: Vec<_> = openings.iter().flat_map(|one| self.commands(one)).collect();
+        let by_hand =
+            "Also allow ping, and add the rules to the file that the firewall loads at boot.\n";
+
+        let (name, more) = match self {
+            Self::Ufw { .. } => ("ufw", ""),
+            Self::Firewalld(_) => {
+                commands.push("firewall-cmd --reload".to_owned());
+                ("firewalld", "")
+            }
+            Self::Iptables => ("iptables", by_hand),
+            Self::Nftables(_) => ("nftables", by_hand),
+            Self::Unknown => return None,
+        };
+        Some((name, format!("  sudo {}\n{more}", commands.join("\n  sudo "))))
     }
 
     fn commands(&self, Opening { from, traffic }: &Opening) -> Vec<String> {

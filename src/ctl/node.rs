@@ -69,7 +69,7 @@ pub(super) async fn node(common: &Common, command: &NodeCommand) -> Result<u8, F
         let costs = costs.collect::<Vec<_>>().concat();
         let prepare =
             if image::is_inside() { "start the container" } else { "install the package vipd" };
-        let rules = rules_after(&edit).await.unwrap_or_default();
+        let rules = rules_after(&edit, &invitation.name).await.unwrap_or_default();
         format!(
             "{rules}On {}, {prepare}. Then run `vipctl join` there as root, within 10 \
              minutes. It asks for this token:\n\n  {}\n\nIt fetches the configuration and the \
@@ -87,8 +87,8 @@ fn is_about_absence(cost: &str, joining: &str) -> bool {
     })
 }
 
-/// What the firewall of this host needs once the new host has joined.
-async fn rules_after(edit: &Edit) -> Option<String> {
+/// What the firewalls of this host and of the `new` one need once that has joined.
+async fn rules_after(edit: &Edit, new: &str) -> Option<String> {
     let text = file(CONFIG_FILE.as_ref()).ok()?.1;
     let (mut config, _) = config::parse(&text).ok()?;
     if !edit.is_listed_in(&config) {
@@ -96,8 +96,12 @@ async fn rules_after(edit: &Edit) -> Option<String> {
     }
 
     let advice = firewall::advice(&config, &host_name().ok()?).await;
+    if advice.is_empty() {
+        return None;
+    }
+
     let others = "Every other host of the cluster needs the rules for the new address, too.\n\n";
-    Some(if advice.is_empty() { advice } else { advice + others })
+    Some(advice + others + &firewall::advice_for_new_host(&config, new).await)
 }
 
 /// Asks for the token. It is no argument, because every user can see those.

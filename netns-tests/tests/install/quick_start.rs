@@ -163,8 +163,9 @@ fn a_third_host_joins_with_its_first_token_after_each_failure() -> Result {
     join(two, &first);
 
     let invitation = type_line(one, "sudo vipctl node add web3 192.168.34.134");
-    open_firewall(one, &invitation);
-    open_firewall(two, &invitation);
+    let (for_members, for_new_host) = invitation.split_once("If web3 runs ufw").expect("its rules");
+    open_firewall(one, for_members);
+    open_firewall(two, for_members);
     let line = format!("echo {} | sudo vipctl join", token(&invitation, "web3"));
 
     // Its address is a lease, and its `mkdir` lacks an option, as that of early uutils does.
@@ -178,7 +179,12 @@ fn a_third_host_joins_with_its_first_token_after_each_failure() -> Result {
     assert!(printed.contains("192.168.34.134, the address of this host, is a lease"), "{printed}");
     assert!(printed.contains("cannot connect to TCP port 8112 of this host"), "{printed}");
     assert_eq!(three.sh("ls /etc/vipd; ! systemctl -q is-enabled vipd"), "");
-    open_firewall(three, &printed);
+    let mut rules = printed.lines().filter(|line| line.starts_with("  sudo ufw"));
+    assert!(
+        rules.clone().count() > 0 && rules.all(|rule| for_new_host.contains(rule)),
+        "{printed}"
+    );
+    open_firewall(three, for_new_host);
 
     // Another host cannot take the file, which shows only after vipd has started here.
     two.sh("ufw prepend deny proto tcp to any port 8112");
