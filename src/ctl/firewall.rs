@@ -15,9 +15,10 @@ const LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, PartialEq, Eq)]
 enum Firewall {
-    /// With whether a rule limits the rate of connections.
     Ufw {
+        /// Whether a rule limits the rate of connections.
         has_limit: bool,
+        knows_vrrp: bool,
     },
     Firewalld(Zones),
     Iptables,
@@ -124,7 +125,9 @@ impl Firewall {
     async fn find(config: &Config) -> Option<Self> {
         let ufw = output(&["ufw", "status"]).await.unwrap_or_default();
         if ufw.contains("Status: active") {
-            return Some(Self::Ufw { has_limit: ufw.contains("LIMIT") });
+            let version = output(&["ufw", "version"]).await.unwrap_or_default();
+            let (has_limit, knows_vrrp) = (ufw.contains("LIMIT"), ufw_knows_vrrp(&version));
+            return Some(Self::Ufw { has_limit, knows_vrrp });
         }
         if output(&["firewall-cmd", "--state"]).await.is_some() {
             let zones = Zones::read(config).await;
@@ -180,11 +183,11 @@ impl Firewall {
 
         match self {
             Self::Unknown => Vec::new(),
-            Self::Ufw { has_limit } => {
-                // ufw knows the protocol VRRP only since 0.36.2.
+            Self::Ufw { has_limit, knows_vrrp } => {
                 let to = match traffic {
                     Traffic::Port(port) => format!(" to any port {port}"),
                     Traffic::MulticastVrrp => format!(" to {}", choose("224.0.0.18", "ff02::12")),
+                    Traffic::UnicastVrrp if *knows_vrrp => " proto vrrp".to_owned(),
                     Traffic::UnicastVrrp => String::new(),
                     Traffic::Probe(port) if *has_limit => format!(" to any port {port} proto tcp"),
                     Traffic::Probe(_) => return Vec::new(),
@@ -267,6 +270,13 @@ async fn zone_of_interface(config: &Config) -> Option<String> {
     Some(zone.trim().to_owned())
 }
 
+/// Whether ufw can name the protocol VRRP, judging by what `ufw version` prints.
+fn ufw_knows_vrrp(printed: &str) -> bool {
+    let version = printed.split_whitespace().nth(1).unwrap_or_default();
+    let numbers: Vec<u32> = version.split('.').map_while(|number| number.parse().ok()).collect();
+    numbers.as_slice() >= [0, 36, 2].as_slice()
+}
+
 /// Whether iptables drops or rejects anything in `INPUT`, or in a chain to which that leads.
 fn refuses_input(rules: &str) -> bool {
     let (mut reached, mut waiting) = (BTreeSet::new(), vec!["INPUT"]);
@@ -340,11 +350,24 @@ mod tests {
     #[test]
     fn ufw_exempts_the_probe_only_from_a_limit() {
         let probe = Opening { from: "192.0.2.2".to_owned(), traffic: Traffic::Probe(80) };
-        assert!(Firewall::Ufw { has_limit: false }.commands(&probe).is_empty());
+        assert!(Firewall::Ufw { has_limit: false, knows_vrrp: true }.commands(&probe).is_empty());
         assert_eq!(
-            Firewall::Ufw { has_limit: true }.commands(&probe),
+            Firewall::Ufw { has_limit: true, knows_vrrp: true }.commands(&probe),
             ["ufw prepend allow from 192.0.2.2 to any port 80 proto tcp"]
         );
+    }
+
+    #[test]
+    fn ufw_lets_in_only_vrrp_for_unicast_if_it_can() {
+        let adverts = Opening { from: "192.0.2.2".to_owned(), traffic: Traffic::UnicastVrrp };
+        let rows =
+            [("0.36", ""), ("0.36.1", ""), ("0.36.2", " proto vrrp"), ("0.37", " proto vrrp")];
+
+        for (version, end) in rows {
+            let knows_vrrp = ufw_knows_vrrp(&format!("ufw {version}\nCopyright 2008-2023"));
+            let commands = Firewall::Ufw { has_limit: false, knows_vrrp }.commands(&adverts);
+            assert_eq!(commands, [format!("ufw prepend allow from 192.0.2.2{end}")]);
+        }
     }
 
     #[test]

@@ -217,7 +217,7 @@ fn firewall_results(config: &Config, facts: &Facts, status: Option<&Status>) -> 
         results.push(Diagnosis::bad("firewall", text).fix(
             "let it in: `ip protocol 112 accept` in the input chain of nftables, or `firewall-cmd \
              --add-protocol=vrrp`, and again with `--permanent`; with ufw, `ufw allow from ADDRESS to 224.0.0.18` for each host, and for \
-             unicast the same without `to 224.0.0.18`",
+             unicast `ufw allow from ADDRESS proto vrrp` (before ufw 0.36.2, without `proto vrrp`)",
         ));
     }
     if !voters.is_empty() {

@@ -136,19 +136,21 @@ fn adverts_filtered(
     has_ipv6: bool,
     transport: Transport,
 ) -> Words {
-    // ufw cannot name the protocol, so it needs the destination.
+    // An older ufw cannot name the protocol, so the destination is better where there is one.
     let to = match (transport, from) {
-        (Transport::Unicast { .. }, _) => "",
+        (Transport::Unicast { .. }, _) => " proto vrrp",
         (Transport::Multicast, IpAddr::V4(_)) => " to 224.0.0.18",
         (Transport::Multicast, IpAddr::V6(_)) => " to ff02::12",
     };
+    let is_unicast = transport != Transport::Multicast;
+    let older = if is_unicast { " (before ufw 0.36.2, without `proto vrrp`)" } else { "" };
     let ipv6 = if has_ipv6 { " and `ufw allow from fe80::/10 to ff02::12`" } else { "" };
     warn(
         Name::AdvertsFiltered,
         format!("the VRRP adverts of {sender} (IP protocol 112) do not reach {receiver}"),
         "Only one host serves, because the two still hear each other over UDP",
         format!(
-            "Let VRRP pass in both directions. On {receiver}: `ufw allow from {from}{to}`{ipv6}, \
+            "Let VRRP pass in both directions. On {receiver}: `ufw allow from {from}{to}`{older}{ipv6}, \
              or `meta l4proto 112 accept` in nftables"
         ),
     )
