@@ -120,6 +120,34 @@ fn a_file_is_refused_if_a_host_that_runs_would_not_get_it() -> Result {
 }
 
 #[test]
+fn a_host_with_another_key_is_not_taken_for_one_behind_a_firewall() -> Result {
+    let mut cluster = ThreeNodes::new("other-key", Kind::Vrrp)?;
+    let (right, wrong) = (cluster.lab.dir().join("secret"), cluster.lab.dir().join("wrong"));
+    fs::copy(&right, &wrong)
+        .and_then(|_| fs::write(&wrong, "0123456789abcdef".repeat(4)))
+        .expect("a key");
+
+    let old = cluster.config_of(&[0, 1]);
+    cluster.start_with(0, &old)?;
+    cluster.start_with(1, &old.replace(&*right.to_string_lossy(), &wrong.to_string_lossy()))?;
+    for n in 0..2 {
+        wait_until("the start of vipd", FOLLOW, || Ok(cluster.vipd(n).status().is_ok()))?;
+    }
+
+    let new =
+        cluster.hosts[0].write("new.toml", &format!("{old}version = 2\ninterval = \"1s\"\n"))?;
+    let refused = cluster.vipd(0).ctl(&["apply", "--yes", &new.to_string_lossy()])?;
+    let text = printed(&refused);
+    assert!(!refused.status.success() && text.contains("hap2 has another cluster key"), "{text}");
+    assert!(!text.contains("firewall"), "{text}");
+
+    // This is what the refusal advises.
+    fs::copy(&right, &wrong).expect("a key");
+    cluster.ctl(1, &["reload"])?;
+    cluster.ctl(0, &["apply", "--yes", "--overwrite", &new.to_string_lossy()]).map(drop)
+}
+
+#[test]
 fn other_adverts_are_refused_while_a_host_would_miss_them() -> Result {
     let mut cluster = ThreeNodes::new("unheard", Kind::Vrrp)?;
     let rules = "table inet closed {\nchain input {\ntype filter hook input priority 0\n\

@@ -16,6 +16,7 @@ use socket2::SockRef;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
+use vipd_core::commands::rollout::file::KEY_REFUSED;
 use vipd_formats::types::IfIndex;
 use vipd_formats::wire::peer::{KeyId, TransferKey};
 use zeroize::Zeroizing;
@@ -145,7 +146,7 @@ impl Connection {
                 return Ok(connection);
             }
         }
-        Err(io::Error::new(io::ErrorKind::PermissionDenied, "it does not accept the key"))
+        Err(io::Error::new(io::ErrorKind::PermissionDenied, KEY_REFUSED))
     }
 
     /// `None` if the other end does not know this key.

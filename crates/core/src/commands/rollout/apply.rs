@@ -9,7 +9,7 @@ use crate::commands::requests::errors::ReloadError;
 use crate::monitoring::status::Status;
 
 use super::Rollout;
-use super::file::{Answer, Applied, Contact, hash, moved, replaced};
+use super::file::{Answer, Applied, Contact, KEY_REFUSED, hash, moved, replaced};
 use super::follow::INTERVAL;
 use super::host::{NodeHost, Request, ask};
 use super::plan::{Plan, divided_group};
@@ -172,6 +172,10 @@ impl<H: NodeHost> Rollout<H> {
             // Only a later message tells it from a host that has just failed.
             let runs = |(name, _): &&(&String, &String)| status.last_heard(name) > Some(first.now);
             if let Some((name, why)) = silent.iter().find(runs) {
+                if *why == KEY_REFUSED {
+                    return Err(refuse_other_key(name, new));
+                }
+
                 let port = new.port;
                 return Err(refuse(format!(
                     "{name} runs, but does not take the file on TCP port {port}: {why}. Nothing was \
@@ -198,6 +202,10 @@ impl<H: NodeHost> Rollout<H> {
             let Err(why) = answer else { continue };
             let Some(group) = divided_group(old, new, status, name) else { continue };
             if let Some(doubt) = self.may_miss_file(name, status, old).await {
+                if why == KEY_REFUSED {
+                    return Err(refuse_other_key(name, old));
+                }
+
                 return Err(refuse(format!(
                     "{name} does not answer on TCP port {}: {why}; {doubt}. With an old file it \
                      would serve {group} beside the holder, so nothing was changed. Start vipd there, \
@@ -257,6 +265,17 @@ impl<H: NodeHost> Rollout<H> {
             join_all(hosts.iter_mut().filter(next).map(take)).await;
         }
     }
+}
+
+/// The port of that host is open, so advice about firewalls would mislead.
+fn refuse_other_key(name: &str, config: &Config) -> ReloadError {
+    let secret = config.secret.clone().unwrap_or_default();
+    refuse(format!(
+        "{name} has another cluster key than this host, so it would not get the file. Nothing was \
+         changed. Copy {} from a host with the right key to the one with the wrong key, and run \
+         `vipctl reload` there",
+        secret.display()
+    ))
 }
 
 fn refuse(why: impl Into<String>) -> ReloadError {

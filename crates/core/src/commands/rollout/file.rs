@@ -11,6 +11,9 @@ use vipd_formats::config::{self, Config};
 /// reports that.
 const KNOWN: usize = 64;
 
+/// Why a host gives no [`Answer`] if it knows none of the keys of this one.
+pub const KEY_REFUSED: &str = "it does not accept the key";
+
 /// A file that an operator applied to all hosts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
