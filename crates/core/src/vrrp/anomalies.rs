@@ -145,6 +145,11 @@ impl Anomalies {
         is_active: bool,
         interval: Duration,
     ) -> Vec<Condition> {
+        let lasts = |seen: &Sighting| now <= seen.last + SECOND_HOLDER_LIFETIME.max(3 * interval);
+        // Once this node has taken over, the sender is off, or is a backup and compares the lists itself.
+        let is_list_outdated = is_active && !self.list.seen.as_ref().is_some_and(lasts);
+        let list = if is_list_outdated { Anomaly::default() } else { self.list };
+
         let mut all = Vec::new();
         for (anomaly, fact) in [
             (self.rival, Advert::Rival(None)),
@@ -154,7 +159,7 @@ impl Anomalies {
             (self.duplicate, Advert::OwnAddress),
             (self.owner, Advert::SecondOwner),
             (self.equal, Advert::EqualPriority),
-            (self.list, Advert::OtherAddresses(Vec::new())),
+            (list, Advert::OtherAddresses(Vec::new())),
             (self.interval, Advert::OtherInterval(None)),
             (self.first, Advert::NoLinkLocalFirst),
         ] {
@@ -165,7 +170,6 @@ impl Anomalies {
         if let Some(seen) = self.unwanted.repeated(now) {
             all.push(Condition::new(seen.since, Address::AddedByOther(seen.from)));
         }
-        let lasts = |seen: &Sighting| now <= seen.last + SECOND_HOLDER_LIFETIME.max(3 * interval);
         if let Some(seen) = self.two_holders.recent(now).filter(|seen| is_active && lasts(seen)) {
             let from = &seen.from.to_string();
             all.push(Condition::new(seen.since, Dropped::OfSecondHolder { from, why: None }));
@@ -289,6 +293,17 @@ mod tests {
             let now = Instant::BOOT + Duration::from_secs(silence);
             let conditions = anomalies.conditions(now, true, Duration::from_secs(interval));
             assert_eq!(conditions.len(), reports, "{interval} {silence}");
+        }
+    }
+
+    #[test]
+    fn a_holder_reports_other_addresses_only_while_they_are_advertised() {
+        let mut anomalies = Anomalies::default();
+        anomalies.list.record(Instant::BOOT, IpAddr::from([192, 0, 2, 1]));
+        for (is_active, silence, reports) in [(true, 4, 1), (true, 6, 0), (false, 6, 1)] {
+            let now = Instant::BOOT + Duration::from_secs(silence);
+            let conditions = anomalies.conditions(now, is_active, Duration::from_secs(1));
+            assert_eq!(conditions.len(), reports, "{is_active} {silence}");
         }
     }
 
