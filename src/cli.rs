@@ -574,11 +574,16 @@ pub struct EventsArgs {
     #[arg(short, long)]
     pub follow: bool,
     /// Show at most this number of past events; vipd keeps 4096
-    #[arg(short = 'n', long, value_name = "N", default_value_t = 50)]
+    #[arg(short = 'n', long, value_name = "N", default_value_t = EventsArgs::USUAL_LIMIT)]
     pub limit: usize,
     /// Show only events of this group
     #[arg(short, long, value_name = "GROUP", add = ArgValueCandidates::new(names::groups))]
     pub group: Option<String>,
+}
+
+impl EventsArgs {
+    /// How many events are shown unless the user chooses a number.
+    pub const USUAL_LIMIT: usize = 50;
 }
 
 /// `vipctl check`.

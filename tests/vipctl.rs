@@ -391,6 +391,28 @@ async fn events_can_be_printed_as_lines_or_json() {
 }
 
 #[tokio::test]
+async fn events_says_when_it_leaves_older_ones_out() {
+    let daemon = Daemon::start("omitted");
+    for n in 1..=50 {
+        daemon.note("postgres", "active", &format!("number {n}"));
+    }
+    let (_, out, err) = run(&daemon, &["events"]).await;
+    assert_eq!((out.lines().count(), err.as_str()), (50, ""));
+
+    daemon.note("postgres", "active", "the last");
+    let (code, out, err) = run(&daemon, &["events"]).await;
+    assert_eq!((code, out.lines().count()), (0, 50));
+    assert!(out.ends_with("the last\n") && err.contains("add `-n 4096`"), "{out}{err}");
+
+    let rows: [(&[&str], usize); 3] =
+        [(&["events", "-n", "4096"], 51), (&["events", "-n", "3"], 3), (&["events", "--json"], 50)];
+    for (args, count) in rows {
+        let (_, out, err) = run(&daemon, args).await;
+        assert_eq!((out.lines().count(), err.as_str()), (count, ""), "{args:?}");
+    }
+}
+
+#[tokio::test]
 async fn following_events_continues_after_a_restart_of_vipd() {
     let mut daemon = Daemon::start("follow");
     daemon.note("postgres", "active", "one");

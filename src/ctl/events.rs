@@ -20,9 +20,22 @@ pub(super) const WAIT: Duration = Duration::from_secs(25);
 pub(super) async fn events(common: &Common, args: &EventsArgs) -> Result<u8, Failure> {
     let client = Client::new(common.socket());
     let group = args.group.as_deref();
-    let latest = EventQuery { after: None, limit: args.limit, group };
-    let page = client.events(latest, Duration::ZERO).await?;
+
+    // Whoever has chosen a number knows that there may be more. One further event shows whether there are.
+    let tells_of_more = args.limit == EventsArgs::USUAL_LIMIT && !common.json;
+    let latest = EventQuery { after: None, limit: args.limit + usize::from(tells_of_more), group };
+    let mut page = client.events(latest, Duration::ZERO).await?;
+    let has_more = page.events.len() > args.limit;
+    if has_more {
+        page.events.remove(0);
+    }
+
     show(&page, common)?;
+    if has_more {
+        let text =
+            format!("these are the last {} events. To see all, add `-n {CAPACITY}`", args.limit);
+        print_error(common, &text);
+    }
     if args.follow { follow(&client, page.last, common, args).await } else { Ok(exit::OK) }
 }
 
