@@ -24,7 +24,8 @@ impl From<Hiccup<'_>> for Words {
                 let effect = if stops_proxy {
                     "Its service runs only on the holder and was stopped, so clients must reconnect"
                 } else {
-                    "It has kept its connections, so clients only had to wait"
+                    "vipd has reset no connection, so clients only had to wait, unless a hook has \
+                     stopped the service meanwhile"
                 };
                 let after = after.as_millis() + 1;
                 info(
@@ -60,5 +61,21 @@ impl From<Hiccup<'_>> for Words {
             )
             .about(voter),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vipd_formats::types::Instant;
+
+    use crate::monitoring::status::Note;
+
+    use super::*;
+
+    #[test]
+    fn a_regained_lease_promises_nothing_about_the_work_of_hooks() {
+        let fact = Hiccup::Regained { after: Duration::from_secs(5), stops_proxy: false };
+        let text = Note::new(Instant::BOOT, fact).text;
+        assert!(text.contains("unless a hook") && !text.contains("has kept"), "{text}");
     }
 }
