@@ -9,6 +9,10 @@ use super::load::LoadError;
 /// See [`Options::removal_path`].
 pub(crate) const REMOVED_FILE: &str = "removed";
 
+/// With this file in the runtime directory, `vipctl migrate --undo` says that keepalived takes over when
+/// vipd has stopped.
+pub(crate) const SUCCESSOR_FILE: &str = "keepalived-follows";
+
 /// The command-line options of a node.
 #[derive(Clone, Debug)]
 pub(crate) struct Options {

@@ -281,6 +281,34 @@ fn a_migrated_pair_is_protected_by_a_witness() -> Result {
     scene.demand_one_holder_in_a_partition()
 }
 
+#[test]
+fn the_last_undo_raises_no_alarm_and_names_the_witness() -> Result {
+    const ALERTS: &str = "/var/lib/vipd-commands/alerts";
+    let mut scene = Scene::boot("undo-last", 2, Proxy::Nginx)?;
+    scene.migrate_pair()?;
+    scene.type_block(0, "console finish");
+    scene.type_line(0, &format!("{ADD_WITNESS}; vipctl apply --yes new.toml"));
+    scene.join_third_host()?;
+
+    let hook = format!("[[hook]]\nrun = ['/usr/bin/tee', '-a', '{ALERTS}']\non = ['alert']\n");
+    scene.machines[0].write("/root/hook", hook.as_bytes(), 0o600).expect("a file");
+    scene.machines[0].sh("vipctl wait; cat /etc/vipd/vipd.toml /root/hook >/root/new.toml");
+    scene.machines[0].sh("vipctl apply --yes /root/new.toml");
+    scene.machines[1].sh("vipctl hook tee");
+
+    // hap2 holds the address, and goes last.
+    scene.type_block(0, "console undo");
+    scene.wait_served_by("hap2")?;
+    let printed = scene.type_block(1, "console undo");
+    let alerts = scene.machines[1].sh(&format!("cat {ALERTS}"));
+    assert!(!alerts.contains("DOWN"), "{alerts}");
+
+    let advice = "systemctl disable --now vipd-witness";
+    assert!(printed.contains("the witness hap3") && printed.contains(advice), "{printed}");
+    scene.machines[2].sh(&format!("{advice}; ! pgrep -x vipd"));
+    Ok(())
+}
+
 /// Earlier releases left the file of a pair like this.
 #[test]
 fn a_third_node_without_a_lease_names_the_command_that_brings_one() -> Result {

@@ -1,6 +1,7 @@
 //! `vipctl migrate --finish` and `--undo`: the changes between plain VRRP and the lease, and the way back
 //! to keepalived.
 
+use std::fs::{self, File};
 use std::time::Duration;
 
 use vipd_core::commands::rollout::report::FileState;
@@ -16,6 +17,7 @@ use crate::ctl::doctor::proxy_check;
 use crate::ctl::failure::Failure;
 use crate::ctl::files::apply_text;
 use crate::ctl::peers::{Peers, Port};
+use crate::setup::options::SUCCESSOR_FILE;
 
 use super::ready::{Before, wait_for_keepalived};
 use super::record::{self, Record};
@@ -234,7 +236,7 @@ pub(super) async fn undo(common: &Common, args: &MigrateArgs) -> Result<u8, Fail
         end_lease(common, args, text).await?;
     }
     let before = Before::of_addresses(config).await;
-    units::switch_to_keepalived().await.map_err(|why| {
+    switch_without_alarm(common).await.map_err(|why| {
         Failure::Other(format!(
             "keepalived does not run again: {why}\nRepair that, and repeat this command"
         ))
@@ -249,7 +251,28 @@ pub(super) async fn undo(common: &Common, args: &MigrateArgs) -> Result<u8, Fail
         common,
         "This host runs keepalived again. It works together with the hosts that still run vipd.\n",
     );
+    for witness in &config.witnesses {
+        let text = format!(
+            "keepalived does not use the witness {}. Unless it votes in another cluster, run `systemctl \
+             disable --now vipd-witness` there.\n",
+            witness.name
+        );
+        say(common, &text);
+    }
     Ok(exit::OK)
+}
+
+/// Keeps the last vipd from sending DOWN when it stops. Nobody would send the OK, and this command
+/// itself reports if keepalived does not serve.
+async fn switch_without_alarm(common: &Common) -> Result<(), String> {
+    let mark = common.runtime_dir.join(SUCCESSOR_FILE);
+    // The directory belongs to vipd, so no link in it may be followed. It is missing if vipd does not run.
+    let _ = File::create_new(&mark);
+
+    let switched = units::switch_to_keepalived().await;
+    // Usually systemd has removed it with the directory.
+    let _ = fs::remove_file(&mark);
+    switched
 }
 
 /// Refuses to start a keepalived that would serve beside the other hosts.

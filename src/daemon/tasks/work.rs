@@ -14,10 +14,11 @@ use vipd_core::node::event::{Action, Event, ProxyEvent, UnitJob};
 use vipd_formats::config::Config;
 use vipd_formats::types::GroupId;
 use vipd_linux::proxy::Supervisor;
-use vipd_linux::system::notify;
+use vipd_linux::system::{autostart, notify};
 
 use crate::daemon::mailbox::messages::Output;
 use crate::daemon::state::files::NodeFiles;
+use crate::setup::options::{Options, SUCCESSOR_FILE};
 
 use super::checks::Checks;
 use super::drain_lookups::{DrainLookups, Lookup};
@@ -86,6 +87,10 @@ impl Work {
                     tokio::spawn(notify::stay_alive());
                     let last_words = async {
                         let Some(status) = &last_status else { return };
+                        if keepalived_follows(&self.shared.options) {
+                            return;
+                        }
+
                         self.monitoring
                             .say_last_words(&self.shared.config(), status, &events.hooks)
                             .await;
@@ -166,4 +171,9 @@ async fn forward_proxy_events(
         }
         shared.inbox.report(Event::Proxy(group, event)).await;
     }
+}
+
+/// Whether `vipctl migrate --undo` is stopping vipd. An undo that was interrupted may have left its file.
+fn keepalived_follows(options: &Options) -> bool {
+    options.runtime_dir.join(SUCCESSOR_FILE).exists() && !autostart::is_enabled("vipd.service")
 }
