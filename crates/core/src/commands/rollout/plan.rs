@@ -184,7 +184,7 @@ impl Plan<'_> {
             let drain = if self.dry_run { group.graceful_seconds } else { None };
             format!("{} moves away from {holder}: {}", group.name, fate_of_connections(drain))
         }));
-        costs.extend(self.groups.iter().filter_map(|group| preemption(group, new)));
+        costs.extend(self.groups.iter().filter_map(|group| preemption(group, old, new)));
         let silent = self.hosts.iter().filter(|(_, file)| file.is_err());
         // A new host is given its file.
         let silent = silent.map(|(name, _)| name.as_str());
@@ -265,19 +265,36 @@ fn has_successor(group: &GroupStatus) -> bool {
     group.may_fail != Some(0) || group.candidates.iter().any(is_ready)
 }
 
-/// Says so if the file `new` lets a healthy node take a group from its holder.
-fn preemption(group: &GroupStatus, new: &Config) -> Option<String> {
-    let is = new.groups.iter().find(|is| is.name == group.name && is.preempt)?;
-    let priority = |node: &str| is.priorities.get(new.node_ix(node)?);
+/// Says so if the file `new` lets a healthy node take a group from its holder, and `old` would not.
+fn preemption(group: &GroupStatus, old: &Config, new: &Config) -> Option<String> {
+    let holder = group.active.as_deref()?;
+    let (is, best) = preferred_node(group, new)?;
+
+    // Then the move only waits for `preempt-delay`, and comes with either file.
+    let is_due_anyway = preferred_node(group, old).is_some_and(|(was, before)| {
+        before == best && was.preempt_delay <= is.preempt_delay && was.stickiness <= is.stickiness
+    });
+    if is_due_anyway {
+        return None;
+    }
+
+    let fate = fate_of_connections(new.graceful(is).seconds());
+    Some(format!("{} moves from {holder} to {best}: {fate}", group.name))
+}
+
+/// The group in `file`, and the healthy node that this file lets preempt its holder.
+fn preferred_node<'a>(
+    group: &'a GroupStatus,
+    file: &'a Config,
+) -> Option<(&'a config::Group, &'a str)> {
+    let is = file.groups.iter().find(|is| is.name == group.name && is.preempt)?;
+    let priority = |node: &str| is.priorities.get(file.node_ix(node)?);
     let holder = group.active.as_deref()?;
     let is_healthy = |node: &&CandidateStatus| {
         (node.is_ready_backup || node.penalty == Some(0)) && !node.is_flawed()
     };
     let best = group.candidates.iter().filter(is_healthy).max_by_key(|one| priority(&one.node))?;
-    (priority(&best.node)? > priority(holder)?).then(|| {
-        let fate = fate_of_connections(new.graceful(is).seconds());
-        format!("{} moves from {holder} to {}: {fate}", group.name, best.node)
-    })
+    (priority(&best.node)? > priority(holder)?).then_some((is, best.node.as_str()))
 }
 
 /// What a move with a drain of these seconds means for clients.

@@ -211,6 +211,37 @@ fn the_plan_says_that_a_preferred_host_takes_over() {
 }
 
 #[test]
+fn the_plan_does_not_announce_a_preemption_that_is_due_with_the_old_file() {
+    let file = |delay: &str| {
+        let keys = format!("vrid = 85\nsafety = 'vrrp'\npreempt = true\npreempt-delay = '{delay}'");
+        config::parse(&FILE.replace("vrid = 85", &keys)).unwrap().0
+    };
+    let backup =
+        CandidateStatus { node: "hap2".to_owned(), penalty: Some(0), ..CandidateStatus::default() };
+    let groups = [GroupStatus {
+        name: "postgres".to_owned(),
+        active: Some("hap3".to_owned()),
+        candidates: vec![backup],
+        ..GroupStatus::default()
+    }];
+
+    for (delay, moves) in [("5m", 0), ("0s", 1)] {
+        let (old, new) = (&file("5m"), &file(delay));
+        let plan = Plan {
+            old,
+            new,
+            hosts: &[],
+            voting: None,
+            groups: &groups,
+            overwrite: false,
+            dry_run: true,
+        };
+        let costs = plan.report(&applied(1, new.file_hash(), &[])).unwrap().costs;
+        assert_eq!(costs.len(), moves, "{delay}: {costs:?}");
+    }
+}
+
+#[test]
 fn a_file_is_refused_if_a_host_cannot_use_it_or_nobody_could_serve() {
     let preempt = FILE.replace("vrid = 85", "vrid = 85\npreempt = true");
     let other = FILE.replace("hap3", "hap4");
