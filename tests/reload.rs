@@ -517,6 +517,11 @@ fn the_report_has_derived_defaults_and_no_secrets() {
         report(&edit_text(FILE, "safety = \"vrrp\"=>"), two_nodes),
         ["- node hap3", "web: safety lease -> vrrp", "web: interval 1s -> 100ms"]
     );
+    let preempting = edit_text(FILE, "#group=>preempt = true\n#group");
+    assert_eq!(
+        report(&preempting, "#group=>preempt-delay = \"30s\""),
+        ["web: preempt-delay 0s -> 30s"]
+    );
     assert_eq!(report(FILE, "#check=>interval = \"1000ms\"\ntimeout = \"0.3s\""), [""; 0]);
     assert_eq!(report(&edit_text(FILE, HTTP), "7000/=>7000/s3cret"), ["check db: http changed"]);
     assert_eq!(report(&edit_text(FILE, FENCE), "10.0.0.1=>10.0.0.2"), ["node hap2: fence changed"]);

@@ -296,6 +296,7 @@ pub(super) fn integer(value: &DeValue<'_>) -> Option<i64> {
 /// Formats a time as it is written in the file.
 pub(super) fn show(t: Duration) -> String {
     match t.as_secs() {
+        0 if t.is_zero() => "0s".to_owned(),
         s if s >= 3600 && s % 3600 == 0 && t.subsec_nanos() == 0 => format!("{}h", s / 3600),
         s if s >= 120 && s % 60 == 0 && t.subsec_nanos() == 0 => format!("{}m", s / 60),
         _ => format!("{t:?}"),
