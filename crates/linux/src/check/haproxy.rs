@@ -118,9 +118,7 @@ impl Haproxy {
             Some(libc::EAGAIN) => {
                 ProbeError::Failed(format!("HAProxy accepts no connection at {path}"))
             }
-            Some(libc::EACCES) => ProbeError::Unknown(format!(
-                "vipd may not open {path}: its user must be in the group of that socket"
-            )),
+            Some(libc::EACCES) => ProbeError::Unknown(denial(&path)),
             _ => ProbeError::of(&e, format!("{path}: {}", reason(&e))),
         })?;
         if answer.len() as u64 >= MAX_ANSWER {
@@ -202,9 +200,23 @@ fn judge(servers: &[Server], backend: Option<&(String, u32)>) -> ProbeResult {
     if up < least { Err(ProbeError::Failed(seen)) } else { Ok(seen) }
 }
 
+/// To connect, one must be allowed to write to the socket, which a mode of 640 forbids its group.
+fn denial(path: &impl std::fmt::Display) -> String {
+    format!(
+        "vipd may not open {path}: its line `stats socket` needs `mode 660`, and vipd's user must be in \
+         the group of that socket"
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_denial_names_the_mode_as_well_as_the_group() {
+        let text = denial(&"/run/haproxy/admin.sock");
+        assert!(text.contains("`mode 660`") && text.contains("in the group"), "{text}");
+    }
 
     fn with_states(states: &[State]) -> Vec<Server> {
         states.iter().map(|state| server("s", *state, 0)).collect()
