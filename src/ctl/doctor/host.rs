@@ -198,16 +198,27 @@ fn arp(
         used.retain(|name| *name == "all" || named.contains(name));
     }
     let setting = |name: &str| format!("net.ipv4.conf.{name}.arp_ignore");
-    let worst = used.into_iter().max_by_key(|name| sysctl(&setting(name)))?;
-    let value = sysctl(&setting(worst)).filter(|value| *value > 1)?;
-    let text = format!(
-        "{} is {value}: this host may not answer when clients ask for a virtual address",
-        setting(worst)
-    );
-    Some(
+    let with = |value| used.iter().map(|name| setting(name)).find(|key| sysctl(key) == Some(value));
+
+    // With 8, the kernel answers nobody. With 2, it answers only the subnet of the address that is asked
+    // for. All other values let it answer.
+    let mut addresses = config.groups.iter().flat_map(|group| &group.addresses);
+    let lacks_subnet = addresses.any(|address| address.ip.is_ipv4() && address.prefix == 32);
+    let (key, value) = [8, 2].into_iter().find_map(|value| Some((with(value)?, value)))?;
+
+    let result = if value == 8 || lacks_subnet {
+        let text = format!(
+            "{key} is {value}: this host may not answer when clients ask for a virtual address"
+        );
         Diagnosis::bad("sysctl", text)
-            .fix(format!("`sysctl -w {}=1`; set it in /etc/sysctl.d, too", setting(worst))),
-    )
+    } else {
+        let text = format!(
+            "{key} is 2: this host answers ARP for a virtual address only to machines in the subnet of that \
+             address. That is enough if the router and all local clients are in it"
+        );
+        Diagnosis::new("sysctl", Verdict::Note, text)
+    };
+    Some(result.fix(format!("`sysctl -w {key}=1`; set it in /etc/sysctl.d, too")))
 }
 
 /// Whether another program configures a virtual address: then two hosts may answer for it.
@@ -314,6 +325,14 @@ mod tests {
         assert!(
             arp(&config, &present, &with(2)).is_some_and(|result| result.text.contains("eth0"))
         );
+
+        let (single, _) = parse(&FILE.replace("/24", "/32")).unwrap();
+        let verdict =
+            |config, value| arp(config, &present, &with(value)).map(|result| result.verdict);
+        assert_eq!(verdict(&config, 2), Some(Verdict::Note));
+        assert_eq!(verdict(&single, 2), Some(Verdict::Error));
+        assert_eq!(verdict(&config, 3), None);
+        assert_eq!(verdict(&config, 8), Some(Verdict::Error));
     }
 
     #[test]
