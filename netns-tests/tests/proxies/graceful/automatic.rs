@@ -112,7 +112,11 @@ fn a_client_on_the_old_host_makes_the_move_a_plain_one() -> Result {
         }
 
         site.nodes.ctl(site.old, &["standby"])?;
-        wait_event(site.nodes.vipd(site.old), "drain-skipped", "itself use the address", TIMEOUT)?;
+        let why = format!(
+            "or containers on {} itself use the address",
+            site.nodes.hosts[site.old].name()
+        );
+        wait_event(site.nodes.vipd(site.old), "drain-skipped", &why, TIMEOUT)?;
         site.wait_only_holder(site.new)?;
         assert_eq!(ask()?, site.name(site.new));
     }
@@ -177,7 +181,11 @@ fn a_client_in_a_container_on_the_old_host_makes_the_move_a_plain_one() -> Resul
         }
 
         site.nodes.ctl(site.old, &["standby"])?;
-        wait_event(site.nodes.vipd(site.old), "drain-skipped", "itself use the address", TIMEOUT)?;
+        let why = format!(
+            "or containers on {} itself use the address",
+            site.nodes.hosts[site.old].name()
+        );
+        wait_event(site.nodes.vipd(site.old), "drain-skipped", &why, TIMEOUT)?;
         site.wait_only_holder(site.new)?;
         assert_eq!(ask()?, site.name(site.new));
     }

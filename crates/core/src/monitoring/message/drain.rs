@@ -85,7 +85,7 @@ impl Drain<'_> {
         let text = format!("{node} is finishing {}, for at most {left} more", self.connections());
         if self.details.has_local_clients {
             return format!(
-                "{text}. Programs on {node} itself use {group}, and cannot connect until then"
+                "{text}. Programs or containers on {node} itself use {group}, and cannot connect until then"
             );
         }
         text
@@ -163,7 +163,7 @@ pub(crate) fn drain_obstacle(node: &str, obstacle: Obstacle) -> String {
         ),
         Obstacle::LocalClients => {
             format!(
-                "programs on {node} itself use the address, and could not connect during a drain"
+                "programs or containers on {node} itself use the address, and could not connect during a drain"
             )
         }
         Obstacle::LargeReceive => format!(
