@@ -17,6 +17,8 @@ use super::text::{Row, Tone, cell, clean, table, wrap};
 
 /// How far the text of a group or of a problem is indented.
 const INDENT: usize = 9;
+/// How many groups the row of a host names.
+const MAX_NAMED: usize = 4;
 
 /// How important a line is. If there is not enough room, the least important lines are left out
 /// first.
@@ -222,7 +224,7 @@ fn state_text(host: &Host, several: bool, view: &View) -> (String, Tone) {
     let next = if host.next_for.is_empty() {
         String::new()
     } else if several {
-        format!(", next for {}", host.next_for.join(", "))
+        format!(", next for {}", group_list(&host.next_for))
     } else {
         ", next".to_owned()
     };
@@ -231,7 +233,7 @@ fn state_text(host: &Host, several: bool, view: &View) -> (String, Tone) {
             ("has the address".to_owned(), Tone::Bad)
         }
         HostState::Serves if several => {
-            (format!("serves {}{next}", host.serves.join(", ")), Tone::Good)
+            (format!("serves {}{next}", group_list(&host.serves)), Tone::Good)
         }
         HostState::Serves => ("serves".to_owned(), Tone::Good),
         HostState::Ready => (format!("ready{next}"), Tone::Plain),
@@ -256,6 +258,11 @@ fn state_text(host: &Host, several: bool, view: &View) -> (String, Tone) {
         HostState::Votes => ("witness".to_owned(), Tone::Plain),
         HostState::Unknown => ("unknown".to_owned(), Tone::Dim),
     }
+}
+
+/// The names of some groups, or their number. The line of each group says who serves it.
+fn group_list(names: &[String]) -> String {
+    if names.len() > MAX_NAMED { format!("{} groups", names.len()) } else { names.join(", ") }
 }
 
 fn version_cell(host: &Host) -> super::text::Cell {

@@ -227,3 +227,17 @@ fn names_cannot_send_escape_sequences_to_the_terminal() {
     summary.node = "\x1b[1m".into();
     assert!(!overview(&summary, &view(23)).contains('\x1b'));
 }
+
+#[test]
+fn many_groups_do_not_widen_the_table() {
+    let mut summary = healthy();
+    let names: Vec<_> = (0..200).map(|n| format!("g{n}")).collect();
+    let group = |name: &String| Group { name: name.clone(), ..summary.groups[0].clone() };
+    summary.groups = names.iter().map(group).collect();
+    summary.hosts[0].serves.clone_from(&names);
+    summary.hosts[1].next_for = names;
+
+    let text = overview(&summary, &view(1000));
+    assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+    assert!(text.contains("serves 200 groups") && text.contains("next for 200 groups"), "{text}");
+}
