@@ -625,6 +625,12 @@ async fn check_works_without_a_daemon() {
     let (code, _, err) = run(&daemon, &["check", path, "--node", "hap9"]).await;
     assert_eq!(code, 1);
     assert!(err.starts_with("vipctl: no [[node]] is named `hap9`"), "{err}");
+
+    let hook = r#"run = ["/bin/\u001b[2J"]"#;
+    std::fs::write(&file, format!("{GOOD}[[hook]]\nname = 'clear'\n{hook}\n")).unwrap();
+    let (_, out, _) = run(&daemon, &["check", path]).await;
+    assert!(out.contains(r"hook clear: /bin/\u{1b}[2J") && !out.contains('\x1b'), "{out}");
+
     std::fs::write(&file, GOOD.replace("vrid", "vird")).unwrap();
     let (code, out, err) = run(&daemon, &["check", path]).await;
     assert_eq!((code, err.as_str()), (1, ""));

@@ -48,7 +48,7 @@ pub(crate) fn check(common: &Common, args: &CheckArgs) -> Result<u8, Failure> {
     let warnings = !found.is_empty() || worst >= Some(Verdict::Warning);
     findings.extend(others);
     for line in config.meaning() {
-        out += &line;
+        out += &printable(&line);
         out.push('\n');
     }
     if common.json {
@@ -180,9 +180,22 @@ pub(super) fn finding_text(finding: &Finding, color: bool) -> String {
     };
     let word = if color { format!("{on}{word}\x1b[0m") } else { word.to_owned() };
     // The further lines of a fix begin below its first one.
-    let fix = finding.fix.as_ref().map(|fix| fix.replace('\n', "\n       "));
+    let fix = finding.fix.as_ref().map(|fix| printable(fix).replace('\n', "\n       "));
     let fix = fix.map_or_else(String::new, |fix| format!("  fix: {fix}\n"));
-    format!("{word}: {}\n{fix}", finding.text)
+    format!("{word}: {}\n{fix}", printable(&finding.text))
+}
+
+/// Escapes the control characters of a text from the file, which a terminal would obey.
+fn printable(text: &str) -> String {
+    let mut out = String::new();
+    for character in text.chars() {
+        if character.is_control() && character != '\n' {
+            out.extend(character.escape_default());
+        } else {
+            out.push(character);
+        }
+    }
+    out
 }
 
 fn take_rights() -> Result<Rights, Failure> {
