@@ -136,7 +136,8 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
     } else {
         writeln!(out, "wrote {name} and {key}\n")
     };
-    print(format!("{out}{}\n{remarks}", watch.report).as_bytes())?;
+    let roles = watch::note_on_roles(&parsed);
+    print(format!("{out}{}{roles}\n{remarks}", watch.report).as_bytes())?;
     print(runtime.block_on(super::doctor::host_warnings(&parsed, &hosts.me)).as_bytes())?;
     print(runtime.block_on(firewall::advice(&parsed, &hosts.me)).as_bytes())?;
 
