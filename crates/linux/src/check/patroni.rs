@@ -2,12 +2,14 @@
 //!
 //! The status of `/primary` only says whether the member has the leader's lock. It is 200 while a
 //! new leader is still a replica, and 503 while a Patroni that has just restarted on the primary has
-//! not read the lock. So the role in the body counts, too.
+//! not read the lock. So the role in the body counts, too. It is also 200 while the leader's server
+//! recovers from a crash. The check then passes, so that the address stays, and reports the refusal.
 
 use std::time::Duration;
 
 use hyper::{Method, StatusCode};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use vipd_core::health::progress::{Clues, Sign};
 use vipd_formats::config::{self, TlsClient};
 use vipd_formats::types::Instant;
@@ -25,6 +27,23 @@ const START_TIME: Duration = Duration::from_secs(5);
 /// After that it is no healthy replica. A holder has long given up by then.
 const LONGEST_STOP: Duration = Duration::from_secs(10);
 const USUAL_SERVER_PORT: u16 = 5432;
+/// In these states, a server takes no client unless it has answered Patroni. `unknown` is not among
+/// them: it only says that Patroni's query has failed.
+const CLOSED_STATES: &[&str] = &[
+    "starting",
+    "start failed",
+    "restarting",
+    "restart failed",
+    "stopping",
+    "stopped",
+    "crashed",
+    "creating replica",
+    "initializing new cluster",
+    "initdb failed",
+    "running custom bootstrap script",
+    "starting after custom bootstrap",
+    "custom bootstrap failed",
+];
 
 pub(super) struct Member {
     url: Result<Url, String>,
@@ -33,7 +52,7 @@ pub(super) struct Member {
     history: History,
     /// Where the server listened when the check began to pass.
     server_ports: Option<Vec<u16>>,
-    /// Whether the last probe has found those ports closed.
+    /// Whether the last probe has found those ports closed, or a state in which the server takes no client.
     refuses_clients: bool,
 }
 
@@ -50,6 +69,25 @@ struct History {
 struct Body {
     role: Option<Role>,
     state: Option<String>,
+    /// Patroni knows this only if the server has answered its query.
+    postmaster_start_time: Option<IgnoredAny>,
+}
+
+impl Body {
+    fn read(bytes: &[u8]) -> Self {
+        serde_json::from_slice(bytes).unwrap_or_default()
+    }
+
+    /// The state of the server, if that shows that it takes no client.
+    fn closed_state(&self) -> Option<&'static str> {
+        if self.postmaster_start_time.is_some() {
+            return None;
+        }
+
+        // A detail may follow, as in "restart failed (stopped)".
+        let state = self.state.as_deref()?.split(" (").next()?;
+        CLOSED_STATES.iter().copied().find(|closed| *closed == state)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -103,9 +141,12 @@ impl Kind for Member {
             without_role(why, self.refuses_clients)
         })?;
 
+        let body = Body::read(&body);
+        self.refuses_clients = body.closed_state().is_some();
+
         let wanted = url.path().split('?').next().and_then(|path| path.rsplit('/').next());
         let result = self.history.judge(clock::now(), wanted.unwrap_or_default(), status, &body);
-        if result.is_ok() && self.server_ports.is_none() {
+        if result.is_ok() && !self.refuses_clients && self.server_ports.is_none() {
             self.server_ports = server_ports(url.uri().port_u16());
         }
         result
@@ -141,33 +182,35 @@ impl History {
         now: Instant,
         wanted: &str,
         status: StatusCode,
-        body: &[u8],
+        body: &Body,
     ) -> ProbeResult {
-        let Body { role, state } = serde_json::from_slice(body).unwrap_or_default();
-        let role = role.filter(|_| wanted == "primary");
+        let role = body.role.filter(|_| wanted == "primary");
         self.silent_at.take_if(|at| status == StatusCode::OK || now >= *at + START_TIME);
         let is_starting = self.silent_at.is_some();
-        let is_stopped = status != StatusCode::OK && state.is_some_and(|state| state != "running");
+
+        let closed_state = body.closed_state();
+        let is_stopped = status != StatusCode::OK && closed_state.is_some();
         self.stopped_since = is_stopped.then(|| self.stopped_since.unwrap_or(now));
         if self.stopped_since.is_some_and(|since| now >= since + LONGEST_STOP) {
-            return Err(ProbeError::Unknown(
-                "Patroni says that its server does not run".to_owned(),
-            ));
+            return Err(without_role("Patroni says that its server does not run".to_owned(), true));
         }
+
+        let unknown = |why: String| Err(without_role(why, closed_state.is_some()));
         match (status, role) {
             (StatusCode::OK, Some(Role::Other)) => Err(ProbeError::Failed(
                 "Patroni is the leader, but its server is not the primary".to_owned(),
             )),
-            (StatusCode::OK, _) => Ok(format!("Patroni says that its role is {wanted}")),
+            (StatusCode::OK, _) => Ok(match closed_state {
+                Some(state) => format!("Patroni says that the state of its server is \"{state}\""),
+                None => format!("Patroni says that its role is {wanted}"),
+            }),
             (StatusCode::SERVICE_UNAVAILABLE, Some(Role::Primary)) if is_starting => {
-                Err(ProbeError::Unknown(
-                    "Patroni does not know yet whether it is the leader".to_owned(),
-                ))
+                unknown("Patroni does not know yet whether it is the leader".to_owned())
             }
             (StatusCode::SERVICE_UNAVAILABLE, _) => {
                 Err(ProbeError::Failed(format!("Patroni says that its role is not {wanted}")))
             }
-            _ => Err(ProbeError::Unknown(format!("Patroni answered {status}"))),
+            _ => unknown(format!("Patroni answered {status}")),
         }
     }
 }
@@ -194,22 +237,47 @@ mod tests {
             let status = StatusCode::from_u16(status).unwrap();
             let mut history =
                 History { silent_at: is_starting.then_some(NOW), stopped_since: None };
-            let passed = match history.judge(NOW, "primary", status, body.as_bytes()) {
+            let passed = match history.judge(NOW, "primary", status, &Body::read(body.as_bytes())) {
                 Err(ProbeError::Unknown(_)) => None,
                 result => Some(result.is_ok()),
             };
             assert_eq!(passed, expected, "{status} {body}");
         }
-        let body = br#"{"role": "replica"}"#;
+        let body = &Body::read(br#"{"role": "replica"}"#);
         assert!(History::default().judge(NOW, "replica", StatusCode::OK, body).is_ok());
     }
 
     #[test]
     fn a_replica_whose_server_stays_down_is_not_healthy() {
         let mut history = History::default();
-        let body = br#"{"state": "start failed"}"#;
+        let body = &Body::read(br#"{"state": "start failed"}"#);
         let mut ask = |now| history.judge(now, "primary", StatusCode::SERVICE_UNAVAILABLE, body);
         assert!(matches!(ask(NOW), Err(ProbeError::Failed(_))));
         assert!(matches!(ask(NOW + LONGEST_STOP), Err(ProbeError::Unknown(_))));
+    }
+
+    #[test]
+    fn a_replica_stays_healthy_if_only_the_query_of_patroni_fails() {
+        let mut history = History::default();
+        let body = &Body::read(br#"{"state": "unknown", "role": "replica"}"#);
+        for now in [NOW, NOW + 2 * LONGEST_STOP] {
+            let result = history.judge(now, "primary", StatusCode::SERVICE_UNAVAILABLE, body);
+            assert!(matches!(result, Err(ProbeError::Failed(_))));
+        }
+    }
+
+    #[test]
+    fn only_a_known_state_without_an_answer_of_the_server_proves_a_refusal() {
+        for (body, is_closed) in [
+            (r#"{"state": "starting", "role": "master"}"#, true),
+            (r#"{"state": "restart failed (start failed)"}"#, true),
+            (r#"{"state": "starting", "postmaster_start_time": "2027-01-05 06:00:00"}"#, false),
+            (r#"{"state": "unknown", "role": "master"}"#, false),
+            (r#"{"state": "hibernating"}"#, false),
+            (r#"{"state": 5}"#, false),
+            ("", false),
+        ] {
+            assert_eq!(Body::read(body.as_bytes()).closed_state().is_some(), is_closed, "{body}");
+        }
     }
 }
