@@ -107,9 +107,11 @@ fn readiness(status: &Status, since: Instant) -> Result<Summary, String> {
         readiness(other, since).map_err(|why| format!("in cluster {}, {why}", other.cluster))?;
     }
     let summary = Summary::new(status, Timestamp::now(), None).ok_or("vipd has no cluster")?;
-    if let Some(obstacle) = summary.groups.iter().find_map(|group| group.obstacle.as_ref()) {
-        let host = obstacle.about.as_ref().unwrap_or(&summary.node);
-        return Err(format!("{host} cannot be relied on\n{}: {}", obstacle.name, obstacle.text));
+    for group in &summary.groups {
+        if let Some((words, obstacle)) = group.obstacle_words(&summary).zip(group.obstacle.as_ref())
+        {
+            return Err(format!("{words}\n{}: {}", obstacle.name, obstacle.text));
+        }
     }
 
     let missing = missing_vote(status, since)

@@ -93,7 +93,7 @@ pub(crate) struct CheckState {
     /// It failed while this host had no network, and does not count before this time.
     excused_until: Option<Instant>,
     /// Another node reports that the check passes there.
-    pub(super) passes_elsewhere: bool,
+    pub(crate) passes_elsewhere: bool,
     /// When that was last so.
     pub(super) passed_elsewhere_at: Instant,
     /// The settings of the check. If they change, its state is unknown again.

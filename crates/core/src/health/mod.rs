@@ -6,6 +6,7 @@ pub(crate) mod client_probe;
 pub(crate) mod damping;
 pub(crate) mod fitness;
 pub(crate) mod handover;
+pub(crate) mod new_checks;
 pub(crate) mod peers;
 pub mod progress;
 pub mod proxy_checks;

@@ -27,6 +27,11 @@ impl CheckState {
         waits && matches!(self.probe(), Probe::Postgresql(_))
     }
 
+    /// Whether the database takes no clients, and may still have the role that the check asks for.
+    pub(crate) fn finds_refusal(&self) -> bool {
+        self.sign == Some(Sign::DatabaseRefuses) && self.verdict != Some(false)
+    }
+
     pub(crate) fn watches_port(&self) -> bool {
         matches!(self.probe(), Probe::Progress(what) if what.port.is_some())
     }

@@ -702,7 +702,7 @@ impl Node {
     ) {
         let host = &mut self.host;
         self.kernel.prepare_reload(host);
-        let old = host.replace_config(config);
+        let old = host.replace_config(now, config);
         if !host.is_witness() {
             host.reload_groups(now, secrets, changes, out);
             self.safety.save(host, out);
@@ -1165,6 +1165,10 @@ impl Node {
 
     /// Passes the result of a check to its groups, and logs a change once.
     fn on_check_result(&mut self, now: Instant, result: &CheckResult, out: &mut Vec<Action>) {
+        if result.passed == Some(true) {
+            self.host.new_checks.record_pass(&result.name);
+        }
+
         let (mut change, mut warning) = (None, None);
         let mut is_quiet = false;
         self.host.each_group(out, |group, out| {

@@ -140,7 +140,7 @@ fn a_port_that_is_silent_for_the_backups_moves_nothing_if_a_new_client_has_come_
         for host in 0..3 {
             let (severity, text) = alarm(&world, host).unwrap();
             assert!(
-                severity == Severity::Warn && text.contains("New clients have got through"),
+                severity == Severity::Warn && text.contains("one of them got through"),
                 "{text}"
             );
         }

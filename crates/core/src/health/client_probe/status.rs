@@ -35,6 +35,17 @@ impl ClientProbe {
         let port = config.client_port(&status.name);
         let backups = config.nodes.iter().map(|node| node.name.as_str());
         let backups = backups.filter(|node| *node != holder && self.is_in_use(host));
+
+        // An overload explains the silence better than a firewall does.
+        let is_overload = status.conditions.iter().any(|c| c.name.meaning().about == About::Load);
+        // The firewalls of all hosts may admit only the clients, as for a CDN.
+        let is_closed_on = |node: &str| {
+            let reply =
+                probe.zip(port).and_then(|(of, port)| of.comparison.reply(name_hash(node), port));
+            reply == Some(Reply::Nothing)
+        };
+        let is_unexplained = has_clients && !is_overload && !backups.clone().all(is_closed_on);
+
         status.probes = backups
             .map(|node| {
                 let seen = all.iter().find(|seen| seen.node == node).map(|seen| seen.sighting);
@@ -49,14 +60,13 @@ impl ClientProbe {
                     node: node.to_owned(),
                     answered: is_known.then_some(finding == Some(Finding::Answered)),
                     judges: is_known && matches!(finding, Some(Finding::Answered | Finding::Lost)),
+                    is_shut_out: is_unexplained && finding == Some(Finding::Lost),
                     found,
                 }
             })
             .collect();
 
-        // An overload explains the silence better than a firewall does.
-        let is_overload = |condition: &Condition| condition.name.meaning().about == About::Load;
-        if status.conditions.iter().any(is_overload) {
+        if is_overload {
             return;
         }
         let virtual_mac = config.groups.iter().any(|g| g.name == status.name && g.virtual_mac);

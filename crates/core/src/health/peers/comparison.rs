@@ -55,6 +55,8 @@ impl PeerHealth {
         let needed: BTreeSet<_> =
             groups().filter(|group| self.must_stand_in(host, now, group)).map(|g| g.id).collect();
 
+        host.new_checks.record_passes_elsewhere(now, |name| passing.contains(name));
+
         let mut has_changed = false;
         host.each_group(out, |group, out| {
             let for_checks = group.set_passing_elsewhere(now, |name| passing.contains(name), out);

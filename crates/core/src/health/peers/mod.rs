@@ -87,6 +87,8 @@ impl PeerHealth {
                 Fact::Full { check },
                 Fact::Servers { check },
                 Fact::LostBackends { check },
+                Fact::TakesClients { check },
+                Fact::NewCheck { check },
             ]);
         }
 

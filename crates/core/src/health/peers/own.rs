@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use vipd_formats::config::Effect;
 use vipd_formats::types::{Instant, Named as _};
 use vipd_formats::wire::peer::decisions::Text;
 use vipd_formats::wire::peer::fact::{BackendId, Fact};
@@ -61,6 +62,10 @@ pub(super) fn entries(host: &Host, gate: &GateState, now: Instant) -> Vec<Payloa
     all.extend(checks.values().take(MAX_ENTRIES).map(|check| check_entry(now, check)));
     all.extend(checks.values().flat_map(|check| sign_entries(now, check)).take(MAX_ENTRIES));
     all.extend(checks.values().flat_map(|check| backend_entries(check)).take(MAX_ENTRIES));
+
+    let new = checks.values().filter(|check| host.new_checks.contains(&check.name));
+    let entry = |check: &str| Fact::NewCheck { check }.entry(Some(false), Duration::ZERO, "");
+    all.extend(new.take(MAX_ENTRIES).map(|check| entry(&check.name)));
 
     all.extend(groups().filter_map(|group| conflict_entry(host, now, group)).take(MAX_ENTRIES));
     all
@@ -123,6 +128,11 @@ fn sign_entries(now: Instant, state: &CheckState) -> Vec<Payload> {
     let age = now.since(state.sign_since);
     if state.sign == Some(Sign::Full) {
         return vec![Fact::Full { check }.entry(Some(false), age, &state.found)];
+    }
+    if state.effect == Effect::Role {
+        let is_refused = state.finds_refusal();
+        let why = if is_refused { &*state.found } else { "" };
+        return vec![Fact::TakesClients { check }.entry(Some(!is_refused), age, why)];
     }
     if !state.counts_servers() {
         return Vec::new();

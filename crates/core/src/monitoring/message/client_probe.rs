@@ -90,7 +90,7 @@ impl From<Probe<'_>> for Words {
 
 fn ports_closed(node: &str, ports: &[u16], reply: Reply, open_on: &str, holds: bool) -> Words {
     let noun = if ports.len() == 1 { "port" } else { "ports" };
-    let ports = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
+    let ports: Vec<_> = ports.iter().map(u16::to_string).collect();
     let effect = if holds {
         "Clients probably cannot connect there".to_owned()
     } else {
@@ -100,10 +100,11 @@ fn ports_closed(node: &str, ports: &[u16], reply: Reply, open_on: &str, holds: b
 
     warn(
         Name::PortClosed,
-        format!("TCP {noun} {ports} can be reached on {open_on}, but not on {node}"),
+        format!("TCP {noun} {} can be reached on {open_on}, but not on {node}", ports.join(", ")),
         effect,
         format!("Compare the {suspect} of {node} with that of {open_on}"),
     )
+    .subject(&ports.join(" "))
 }
 
 fn unanswered(
@@ -154,10 +155,11 @@ fn unanswered(
         Outcome::OpenToClients => warn(
             name,
             what,
-            "New clients have got through since, so nothing moves, but vipd would not notice if the \
-             port closed for them, too",
+            "Clients may get no answer. Nothing moves, because one of them got through after that port \
+             had first fallen silent",
             format!(
-                "Let {backups} through the firewall of {holder}, and look for a ban or a limit on connections"
+                "Check that the firewall of {holder} admits all clients and {backups}, and look for a ban \
+                 or a limit on connections"
             ),
         ),
         Outcome::Unused => warn(

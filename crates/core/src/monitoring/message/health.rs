@@ -17,6 +17,7 @@ const BARRED: &str = "This host does not serve until the check passes, even if n
 pub(crate) enum Check<'a> {
     Changed { check: &'a str, found: &'a str, verdict: Option<bool>, effect: Effect },
     Failing { check: &'a str, found: &'a str, effect: Effect },
+    NeverPassed { check: &'a str, found: &'a str },
     Unknown { check: &'a str, found: &'a str, effect: Effect },
 }
 
@@ -53,6 +54,13 @@ impl From<Check<'_>> for Words {
             Check::Failing { check, found, effect } => {
                 fails(Name::CheckFailing, check, found, effect).subject(check)
             }
+            Check::NeverPassed { check, found } => warn(
+                Name::CheckFailing,
+                format!("check {check} fails: {found}"),
+                "It is new and has not passed on any host, so it may be wrong while clients are served",
+                "Correct it in the file and run `vipctl apply`, or repair what it tests",
+            )
+            .subject(check),
             Check::Unknown { check, found, effect: Effect::Role } => warn(
                 Name::CheckUnknown,
                 format!("check {check} cannot find out the role of the database: {found}"),
@@ -86,6 +94,7 @@ pub(crate) enum Fitness<'a> {
     ProxyFull { node: Option<&'a str>, found: &'a str, proxy: Option<&'a config::Proxy> },
     ClientsWait { node: Option<&'a str>, is_stalled: bool },
     PortGone { check: &'a str, found: &'a str },
+    DatabaseRefuses { node: Option<&'a str>, found: &'a str },
     NoServerUp { node: Option<&'a str> },
     ServersTakenOut { node: Option<&'a str> },
     BackendDown { holder: &'a str, backends: Vec<&'a str>, other: Option<&'a str> },
@@ -130,9 +139,10 @@ impl From<Fitness<'_>> for Words {
                 "Repair that here or on another host",
             ),
             Fitness::MovesPaused { group, pause } => moves_paused(group, pause),
-            Fitness::ProxyFull { node, found, proxy } => proxy_full(node, found, proxy),
+            Fitness::ProxyFull { node, found, proxy } => proxy_full(node, found, proxy).about(node),
             Fitness::ClientsWait { node, is_stalled } => clients_wait(node, is_stalled).about(node),
             Fitness::PortGone { check, found } => port_gone(check, found),
+            Fitness::DatabaseRefuses { node, found } => database_refuses(node, found).about(node),
             Fitness::NoServerUp { node } => warn(
                 Name::NoServerUp,
                 format!("none of HAProxy's servers is up on {}", node.unwrap_or("this host")),
@@ -142,7 +152,7 @@ impl From<Fitness<'_>> for Words {
             .about(node),
             Fitness::ServersTakenOut { node } => servers_taken_out(node).about(node),
             Fitness::BackendDown { holder, backends, other } => {
-                backend_down(holder, &backends, other).about(holder)
+                backend_down(holder, &backends, other).about(holder).subject(&backends.join(" "))
             }
             Fitness::TakenWithClosedPort => taken_with_closed_port(),
             Fitness::TakenWithoutRoute => taken_without_route(),
@@ -230,6 +240,16 @@ fn servers_taken_out(node: Option<&str>) -> Words {
         ),
         "Its new clients get errors. vipd takes that for planned work, and moves no address for it",
         "Set them to READY when the work is done, or put that host into standby to let another one serve",
+    )
+}
+
+/// `node` is the other host whose database is meant.
+fn database_refuses(node: Option<&str>, found: &str) -> Words {
+    error(
+        Name::DatabaseRefuses,
+        format!("the database on {} takes no clients: {found}", node.unwrap_or("this host")),
+        "They are refused. The address stays, because the server still has its role",
+        "Look at the log of PostgreSQL there: after a crash, it takes clients once it has recovered",
     )
 }
 

@@ -98,7 +98,7 @@ impl Words {
         Self { about: node.into().map(str::to_owned), ..self }
     }
 
-    /// Names the check or the hook that the fact concerns.
+    /// Names the check or the hook that the fact concerns, or its ports or backends with spaces between.
     fn subject(self, name: &str) -> Self {
         Self { subject: Some(name.to_owned()), ..self }
     }

@@ -9,7 +9,7 @@ use vipd_formats::wire::peer::health::ProxyState;
 use vipd_formats::wire::peer::pair::{PairRole, PairState};
 
 use crate::health::check::CheckState;
-use crate::health::progress::Sign;
+use crate::health::new_checks::NewChecks;
 use crate::health::rank::Rank;
 use crate::health::standing::Standing;
 use crate::lease::Lease;
@@ -305,7 +305,7 @@ impl View<'_> {
         let is_barred = bar.is_some();
         state.against.extend(bar);
         if node == self.host.me() {
-            own(now, group, &mut state);
+            own(now, group, &self.host.new_checks, &mut state);
         } else {
             self.other(now, group, &mut state);
         }
@@ -447,7 +447,7 @@ pub(crate) fn other_routers(now: Instant, group: &Group) -> Vec<String> {
     names
 }
 
-fn own(now: Instant, group: &Group, state: &mut NodeState) {
+fn own(now: Instant, group: &Group, new_checks: &NewChecks, state: &mut NodeState) {
     state.holds = group.is_active();
     if let Some(not_ready) = group.lifecycle.not_ready() {
         state.against.push(not_ready.to_string());
@@ -487,7 +487,8 @@ fn own(now: Instant, group: &Group, state: &mut NodeState) {
             verdict: k.verdict,
             since: k.since,
             found: k.failure_text().to_owned(),
-            is_refused: k.verdict.is_none() && k.sign == Some(Sign::DatabaseRefuses),
+            is_refused: k.finds_refusal(),
+            is_new: new_checks.contains(&k.name),
         })
         .collect();
     let scores = group.health.failing_scores();

@@ -30,6 +30,7 @@ impl View<'_> {
             all.extend(self.unfit_peer(now, node, group));
             all.extend(self.full_peer(now, node, group));
             all.extend(self.slow_peer(now, node, group));
+            all.extend(self.refusing_peer(now, node, group));
         }
         all
     }
@@ -71,6 +72,24 @@ impl View<'_> {
         Some(Condition::new(since, Fitness::ClientsWait { node: Some(&node), is_stalled }))
     }
 
+    /// A node whose database has its role, but takes no clients.
+    fn refusing_peer(&self, now: Instant, voter: VoterIx, group: &Group) -> Option<Condition> {
+        let mut checks = self.host.config().checks_of(&group.config.name);
+        let refusal = checks.find_map(|check| self.refusal(now, voter, &check.name))?;
+
+        let node = self.host.voter_name(voter);
+        let fact = Fitness::DatabaseRefuses { node: Some(&node), found: refusal.text };
+        Some(Condition::new(refusal.since, fact))
+    }
+
+    /// What a check that passes on a node has found, if the database there takes no clients.
+    fn refusal(&self, now: Instant, node: VoterIx, check: &str) -> Option<Report<'_>> {
+        if self.peer_health.check(now, node, check)?.verdict != Some(true) {
+            return None;
+        }
+        self.peer_health.fact(now, node, Fact::TakesClients { check }).filter(Report::fails)
+    }
+
     /// A fact about any check of the group, if a node reports it as failing.
     pub(super) fn failing_fact(
         &self,
@@ -95,7 +114,11 @@ impl View<'_> {
                 self.host.config().checks_of(&group.config.name).any(|c| c.name == name);
             let is_idle = has_idle && verdict.is_none() && text.is_empty();
             if is_of_group && !is_idle {
-                all.push(NodeCheck::of_peer(name, verdict, since, text));
+                let mut check = NodeCheck::of_peer(name, verdict, since, text);
+                check.is_refused |= self.refusal(now, node, name).is_some();
+                check.is_new = verdict != Some(true)
+                    && self.peer_health.fact(now, node, Fact::NewCheck { check: name }).is_some();
+                all.push(check);
             }
         }
         all

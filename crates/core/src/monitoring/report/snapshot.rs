@@ -17,6 +17,7 @@ use crate::fencing::Fencing;
 use crate::fencing::self_fence::SelfFence;
 use crate::health::check::CheckState;
 use crate::health::client_probe::ClientProbe;
+use crate::health::new_checks::NewChecks;
 use crate::health::peers::{PeerHealth, Report};
 use crate::lease::groups::gate_state::GateState;
 use crate::lease::groups::loan::Loan;
@@ -248,7 +249,7 @@ impl View<'_> {
     }
 
     fn conditions_of_group(&self, now: Instant, group: &Group) -> Vec<Condition> {
-        let mut all = group_conditions(now, group, &self.host.links);
+        let mut all = group_conditions(now, group, self.host);
         if self.lacks_role(now, group, self.host.me()) {
             all.retain(|condition| condition.name != message::Name::KeptTogether);
         }
@@ -388,11 +389,11 @@ fn check_status(check: &CheckState) -> CheckStatus {
 }
 
 /// All conditions of a group.
-fn group_conditions(now: Instant, group: &Group, links: &Links) -> Vec<Condition> {
+fn group_conditions(now: Instant, group: &Group, host: &Host) -> Vec<Condition> {
     let mut all = Vec::new();
     all.extend(group.lifecycle.not_ready().map(|why| Condition::new(group.since(), why)));
     if let Some((spec, trouble)) = group.addresses.trouble() {
-        let fact = message::Address::Trouble(spec.ip, links.get(spec.index), trouble);
+        let fact = message::Address::Trouble(spec.ip, host.links.get(spec.index), trouble);
         all.push(Condition::new(group.since(), fact));
     }
     if let Some(at) = group.fitness.flap_damping.recovers_at().filter(|_| !group.is_active()) {
@@ -411,7 +412,7 @@ fn group_conditions(now: Instant, group: &Group, links: &Links) -> Vec<Condition
             Fitness::MovesPaused { group: &group.config.name, pause },
         ));
     }
-    all.extend(health_conditions(group));
+    all.extend(health_conditions(group, &host.new_checks));
     if let Some(proxy) = &group.proxy {
         let words = message::Proxy { config: &proxy.config, group: &group.config.name };
         if let State::Stuck(why) = proxy.state() {
@@ -436,7 +437,7 @@ fn group_conditions(now: Instant, group: &Group, links: &Links) -> Vec<Condition
 }
 
 /// The health of this host.
-fn health_conditions(group: &Group) -> Vec<Condition> {
+fn health_conditions(group: &Group, new_checks: &NewChecks) -> Vec<Condition> {
     let mut all = Vec::new();
     let words = |config| message::Proxy { config, group: &group.config.name };
     if let Some((proxy, why)) = group.proxy.as_ref().and_then(|p| Some((p, why::proxy_down(p)?))) {
@@ -450,7 +451,13 @@ fn health_conditions(group: &Group) -> Vec<Condition> {
         all.push(Condition::new(since, why::unfit_words(group)));
     }
     for check in group.health.checks().iter().filter(|k| k.fails() && k.effect != Effect::Role) {
-        let fact = Check::Failing { check: &check.name, found: &check.found, effect: check.effect };
+        let (name, found, effect) = (&*check.name, &*check.found, check.effect);
+        let is_new = new_checks.contains(name) && !check.passes_elsewhere;
+        let fact = if is_new && effect == Effect::Disqualify {
+            Check::NeverPassed { check: name, found }
+        } else {
+            Check::Failing { check: name, found, effect }
+        };
         all.push(Condition::new(check.since, fact));
     }
     for check in group.health.checks().iter().filter(|k| k.is_unknown() && !k.awaits_boot()) {

@@ -83,20 +83,29 @@ pub struct NodeCheck {
     pub since: Instant,
     /// Why the check fails or has no result.
     pub found: String,
-    /// Whether it cannot find out the role of a database, because that refuses clients.
+    /// Whether it asks for the role of a database, and finds that it refuses clients.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_refused: bool,
+    /// Whether a reload has added or changed it, and it has not passed on any host since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_new: bool,
 }
 
 impl NodeCheck {
     /// A check of a database's role says this if it has proof. These words are part of the protocol,
-    /// because the other hosts get nothing else.
+    /// because hosts with 0.6.0 send and read nothing else.
     pub const REFUSAL: &str = "the database refuses clients";
+
+    /// Whether it has yet to give its first result.
+    pub fn is_awaited(&self) -> bool {
+        self.verdict.is_none() && self.found.is_empty()
+    }
 
     /// The result that another host has sent.
     pub(crate) fn of_peer(name: &str, verdict: Option<bool>, since: Instant, found: &str) -> Self {
         let is_refused = verdict.is_none() && found.contains(Self::REFUSAL);
-        Self { name: name.to_owned(), verdict, since, found: found.to_owned(), is_refused }
+        let (name, found) = (name.to_owned(), found.to_owned());
+        Self { name, verdict, since, found, is_refused, is_new: false }
     }
 }
 

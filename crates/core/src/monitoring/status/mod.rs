@@ -880,7 +880,7 @@ pub struct Condition {
     /// The node or router concerned, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub about: Option<String>,
-    /// The check or the hook concerned, if any.
+    /// The check or the hook concerned, if any, or the ports or backends with spaces between.
     #[serde(skip)]
     pub subject: Option<String>,
     /// The only groups that a condition of the whole node concerns; missing if it concerns all.
@@ -972,6 +972,10 @@ pub struct ProbeStatus {
     pub answered: Option<bool>,
     /// Whether its finding counts for a move.
     pub judges: bool,
+    /// Whether it no longer reaches the service's port on the holder, although that is open on a backup.
+    /// What the holder knows of its clients then keeps the address there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_shut_out: bool,
     /// What it finds, or why it cannot judge.
     pub found: String,
 }

@@ -8,8 +8,8 @@ use vipd_formats::types::Priority;
 use crate::monitoring::message::row::{About, Clients, Takeover};
 use crate::monitoring::status::moves::Move;
 use crate::monitoring::status::{
-    AddressState, Cause, Condition, GroupStatus, Name, Ready, Reported, Role, Severity, Standing,
-    Status,
+    AddressState, Cause, Condition, GroupStatus, Name, NodeCheck, Ready, Reported, Role, Severity,
+    Standing, Status,
 };
 
 use super::hosts::{is_overdue, refuses_clients};
@@ -18,9 +18,9 @@ use super::{Backup, Group, Now, State};
 /// After a start or a new file, the hosts have heard all of each other within this time.
 const SETTLING_TIME: Duration = Duration::from_secs(10);
 
-/// A check that disqualifies its host and fails on the holder. It moves the group if another host
-/// is better, so it probably fails on all hosts.
-fn failing_check(group: &GroupStatus) -> Option<String> {
+/// The checks that disqualify their host and fail on the holder. They move the group if another host
+/// is better, so they probably fail on all hosts.
+fn failing_checks(group: &GroupStatus) -> Vec<&NodeCheck> {
     let disqualifies = |name: &str| {
         group.checks.iter().any(|c| {
             c.name == name
@@ -32,8 +32,13 @@ fn failing_check(group: &GroupStatus) -> Option<String> {
     // A cloud goes on routing while its API is down.
     let checks =
         checks.filter(|c| group.attach.as_ref().is_none_or(|attach| attach.check != c.name));
-    let mut failing = checks.filter(|c| c.verdict == Some(false) && disqualifies(&c.name));
-    failing.next().map(|check| check.name.clone())
+    checks.filter(|c| c.verdict == Some(false) && disqualifies(&c.name)).collect()
+}
+
+/// Whether a check that fails on the holder may simply be wrong.
+fn has_never_passed(group: &GroupStatus, check: &NodeCheck) -> bool {
+    let mut results = group.candidates.iter().flat_map(|node| &node.checks);
+    check.is_new && !results.any(|other| other.name == check.name && other.verdict == Some(true))
 }
 
 /// The check that has found the database of the holder refusing clients. That moves nothing, because no
@@ -116,9 +121,22 @@ pub(super) fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bo
     let known_standing = standing.as_ref().and_then(Reported::known);
     // The holder knows which of its failing checks count.
     let may_be_unfit = known_standing.is_none_or(Standing::is_unfit);
-    let failing_check = if may_be_unfit { failing_check(group) } else { None };
-    let failing_check = failing_check.or_else(|| refusing_database(group));
-    let is_stalled = known_standing == Some(Standing::Stalled);
+    let failing = if may_be_unfit { failing_checks(group) } else { Vec::new() };
+    // Any other standing is evidence of its own.
+    let has_only_checks = known_standing == Some(Standing::CheckFailing);
+    let (new, trusted): (Vec<_>, Vec<_>) =
+        failing.into_iter().partition(|check| has_only_checks && has_never_passed(group, check));
+    let refusal = refusing_database(group);
+    let database_refuses = refusal.is_some();
+    let failing_check = refusal.or_else(|| trusted.first().map(|check| check.name.clone()));
+
+    // The standing of a holder with a failing check does not say that.
+    let accepts_nobody = group.conditions.iter().any(|c| {
+        c.name == Name::ClientsWaiting
+            && c.severity == Severity::Error
+            && c.is_about_holder(status, group)
+    });
+    let is_stalled = known_standing == Some(Standing::Stalled) || accepts_nobody;
     let unfit = group.candidates.iter().any(|s| s.holds && s.priority == Some(Priority::LEAST));
 
     let voting = group.lease.as_ref().and(status.voting.as_ref());
@@ -141,7 +159,7 @@ pub(super) fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bo
         broken || attached == Some(false) || failing_check.is_some() || second_holder.is_some();
     let state = if group.active.is_none() || is_wrong || lacks_servers || is_stalled {
         State::NotServed
-    } else if unfit || exposed {
+    } else if unfit || exposed || !new.is_empty() {
         State::Warning
     } else {
         State::Ok
@@ -163,8 +181,11 @@ pub(super) fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bo
         proxy,
         standing,
         failing_check,
+        new_failing_check: new.first().map(|check| check.name.clone()),
+        database_refuses,
         lacks_servers,
         unanswered: unanswered(group, broken),
+        shut_out: group.probes.iter().filter(|p| p.is_shut_out).map(|p| p.node.clone()).collect(),
         since: group.served_since.map(|since| now.at(since)),
         reason,
         next: group.candidates.iter().find(|s| s.next).map(|s| s.node.clone()),

@@ -1,9 +1,9 @@
 //! The verdict on a group, in words.
 
-use crate::monitoring::message::row::{Clients, Takeover};
+use crate::monitoring::message::row::Clients;
 use crate::monitoring::status::{Name, Ready, Reported, Standing};
 
-use super::{Group, HostState, Problem, State, Summary, refuses_clients};
+use super::{Group, Host, HostState, Level, Problem, State, Summary, refuses_clients};
 
 const CHANGING: &str = "The cluster is changing: wait before you stop a host";
 
@@ -36,6 +36,9 @@ pub(super) fn verdict(group: &Group, summary: &Summary) -> String {
             "{name} is on {holder}, but CLIENTS GET ERRORS: no server behind HAProxy is up"
         );
     }
+    if group.database_refuses {
+        return format!("{name} is on {holder}, but CLIENTS ARE REFUSED by its database");
+    }
     if let Some(check) = &group.failing_check {
         let pauses_moves = |problem: &Problem| {
             problem.name == Name::MovesPaused.as_str() && problem.troubles(&group.name)
@@ -56,62 +59,81 @@ pub(super) fn verdict(group: &Group, summary: &Summary) -> String {
     for_new_clients(&name, holder, group, summary)
 }
 
-/// The verdict on a holder whose proxy runs and passes its checks.
+/// The verdict on a holder whose proxy runs, and passes the checks that have ever passed.
 fn for_new_clients(name: &str, holder: &str, group: &Group, summary: &Summary) -> String {
     let standing = group.standing.as_ref().and_then(Reported::known);
-    if standing == Some(Standing::Stalled) {
+    let accepts_nobody = of_holder(holder, group, summary).any(|problem| {
+        problem.name == Name::ClientsWaiting.as_str() && problem.severity == Level::Error
+    });
+    if standing == Some(Standing::Stalled) || accepts_nobody {
         return format!(
             "{name} is on {holder}, but NEW CLIENTS ARE NOT SERVED: its proxy lets them all wait"
         );
     }
 
-    let backups = group.unanswered.join(" and ");
-    match (group.state, backups.is_empty()) {
-        (State::NotServed, true) => {
+    if group.state == State::NotServed {
+        let backups = group.unanswered.join(" and ");
+        return if backups.is_empty() {
             format!("{name} is NOT SERVED: {holder} holds it, but an address is missing there")
-        }
-        (State::NotServed, false) => {
+        } else {
             format!("{name} is NOT SERVED: {holder} holds it, but does not answer {backups}")
+        };
+    }
+
+    match trouble_for_clients(holder, group, summary) {
+        Some(trouble) if standing == Some(Standing::Full) && group.unanswered.is_empty() => {
+            format!("{name} is served by {holder}, but {trouble}")
         }
-        (State::Ok | State::Warning, false) => {
-            format!(
-                "{name} is on {holder}, but CLIENTS MAY GET NO ANSWER: it does not answer {backups}"
-            )
-        }
-        (State::Ok | State::Warning, true) if standing == Some(Standing::Full) => {
-            format!(
-                "{name} is served by {holder}, but SOME NEW CLIENTS ARE NOT SERVED: its proxy is full"
-            )
-        }
-        (State::Ok | State::Warning, true) => match partial_outage(holder, group, summary) {
-            Some(outage) => format!("{name} is on {holder}, but {outage}"),
-            None => format!("{name} is served by {holder}"),
-        },
+        Some(trouble) => format!("{name} is on {holder}, but {trouble}"),
+        None => format!("{name} is served by {holder}"),
     }
 }
 
-/// What some clients of a holder meet, and why, if that moves nothing.
-fn partial_outage(holder: &str, group: &Group, summary: &Summary) -> Option<String> {
+/// The warnings and errors about the holder of a group.
+fn of_holder<'a>(
+    holder: &'a str,
+    group: &'a Group,
+    summary: &'a Summary,
+) -> impl Iterator<Item = &'a Problem> {
+    summary.problems.iter().filter(move |problem| {
+        problem.troubles(&group.name) && problem.host.as_ref().unwrap_or(&summary.node) == holder
+    })
+}
+
+/// What some clients of a holder meet or may meet, and why, if that moves nothing.
+fn trouble_for_clients(holder: &str, group: &Group, summary: &Summary) -> Option<String> {
     let standing = group.standing.as_ref().and_then(Reported::known);
+    if !group.unanswered.is_empty() {
+        let backups = group.unanswered.join(" and ");
+        return Some(format!("CLIENTS MAY GET NO ANSWER: it does not answer {backups}"));
+    }
+    if standing == Some(Standing::Full) {
+        return Some("SOME NEW CLIENTS ARE NOT SERVED: its proxy is full".to_owned());
+    }
     if standing == Some(Standing::Slow) {
         return Some("NEW CLIENTS WAIT: its proxy does not answer them in time".to_owned());
     }
-
-    for problem in summary.problems.iter().filter(|problem| problem.troubles(&group.name)) {
-        let name = Name::from(problem.name.as_str());
-        let is_about_holder = problem.host.as_deref() == Some(holder);
-        let effect = if name == Name::PortGone && standing == Some(Standing::PortGone) {
-            "SOME CLIENTS ARE REFUSED"
-        } else if is_about_holder && name.meaning().clients == Clients::SomeUnserved {
-            "SOME CLIENTS MAY NOT BE SERVED"
-        } else {
-            continue;
-        };
-
-        let first_sentence = problem.text.split(". ").next().unwrap_or_default();
-        return Some(format!("{effect}: {first_sentence}"));
+    if !group.shut_out.is_empty() {
+        let backups = group.shut_out.join(" and ");
+        return Some(format!("CLIENTS MAY GET NO ANSWER: its port no longer answers {backups}"));
     }
-    None
+
+    let mut problems = summary.problems.iter().filter(|problem| problem.troubles(&group.name));
+    if standing == Some(Standing::PortGone)
+        && let Some(problem) = problems.find(|problem| problem.name == Name::PortGone.as_str())
+    {
+        return Some(format!("SOME CLIENTS ARE REFUSED: {}", problem.first_sentence()));
+    }
+
+    let leaves_some_unserved = |problem: &&Problem| {
+        problem.names().any(|name| name.meaning().clients == Clients::SomeUnserved)
+    };
+    if let Some(problem) = of_holder(holder, group, summary).find(leaves_some_unserved) {
+        return Some(format!("SOME CLIENTS MAY NOT BE SERVED: {}", problem.first_sentence()));
+    }
+
+    let check = group.new_failing_check.as_ref()?;
+    Some(format!("the new check {check} has not passed on any host, and may be wrong"))
 }
 
 fn without_holder(name: &str, group: &Group, summary: &Summary) -> String {
@@ -158,17 +180,11 @@ pub(super) fn outlook(group: &Group, summary: &Summary) -> String {
 fn safety(group: &Group, summary: &Summary) -> Option<String> {
     let has_host = |state| summary.hosts.iter().any(|host| host.state == state);
     let awaits_backup = group.backup_that_is(Ready::NotYetKnown).is_some();
+    let has_trouble = trouble_for_clients(group.holder.as_ref()?, group, summary).is_some();
 
     Some(match group.may_fail {
         _ if group.maintenance => "Maintenance: NO OTHER HOST TAKES OVER if it fails".to_owned(),
-        _ if let Some(obstacle) = &group.obstacle => {
-            let host = obstacle.about.as_ref().unwrap_or(&summary.node);
-            if obstacle.name.meaning().takeover == Takeover::NoService {
-                format!("NOT SAFE: {host} may not serve after a failover")
-            } else {
-                format!("NOT SAFE: {host} would not be back after a reboot")
-            }
-        }
+        _ if let Some(obstacle) = group.obstacle_words(summary) => format!("NOT SAFE: {obstacle}"),
         _ if let Some(host) = &group.decides_alone => {
             format!("NOT SAFE IF {host} FAILS, because no other host has a vote now")
         }
@@ -183,11 +199,62 @@ fn safety(group: &Group, summary: &Summary) -> Option<String> {
         }
         _ if group.changing && group.state == State::Ok => CHANGING.to_owned(),
         None => return None,
-        Some(0) => "NOT SAFE IF ANOTHER HOST FAILS".to_owned(),
+        Some(0) => not_safe(group, summary),
         Some(_) if has_host(HostState::Unknown) => {
             "vipd does not know whether every backup can take over".to_owned()
         }
+        Some(_) if has_trouble => return None,
         Some(1) => "Safe if 1 more host fails".to_owned(),
         Some(n) => format!("Safe if {n} more hosts fail"),
     })
+}
+
+/// Why a group would not survive the loss of a host.
+fn not_safe(group: &Group, summary: &Summary) -> String {
+    let reasons: Vec<_> =
+        summary.hosts.iter().filter_map(|host| why_no_help(group, host)).collect();
+    let because = match reasons.as_slice() {
+        [] if group.backups.is_empty() => "the file has no other node".to_owned(),
+        [] => "every vote is needed for a majority".to_owned(),
+        [first, second] => format!("{first}, and {second}"),
+        [first] => first.clone(),
+        [first, ..] => format!("{first}, and {} more hosts are not ready", reasons.len() - 1),
+    };
+
+    if summary.hosts.iter().any(|host| host.state.is_gone()) {
+        format!("NOT SAFE IF ANOTHER HOST FAILS, because {because}")
+    } else if group.backup_that_is(Ready::Yes).is_some() {
+        format!("NOT SAFE IF A HOST FAILS, because {because}")
+    } else {
+        format!("NOT SAFE: no host could take over, because {because}")
+    }
+}
+
+/// Why a host would neither take a group over nor vote for another one.
+fn why_no_help(group: &Group, host: &Host) -> Option<String> {
+    let backup = group.backups.iter().find(|backup| backup.host == host.name);
+    let unready =
+        backup.map(|backup| &backup.readiness).filter(|answer| answer.ready != Ready::Yes);
+
+    let state = match host.state {
+        HostState::Silent => "does not answer",
+        HostState::Refused => "has another key or file",
+        HostState::Stopped => "is stopped",
+        HostState::Off => "is off",
+        HostState::Booting => "is booting",
+        HostState::Standby => "is in standby",
+        HostState::Banned => "is banned",
+        HostState::Unfit => "is unhealthy",
+        _ if let Some(readiness) = unready => {
+            return readiness.why.split(". ").next().map(str::to_owned);
+        }
+        HostState::NotReady => "does not vote",
+        HostState::Serves
+        | HostState::Ready
+        | HostState::Recovering
+        | HostState::Maintenance
+        | HostState::Votes
+        | HostState::Unknown => return None,
+    };
+    Some(format!("{} {state}", host.name))
 }

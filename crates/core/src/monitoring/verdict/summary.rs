@@ -4,6 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use vipd_formats::types::Instant;
 
+use crate::monitoring::message::row::Takeover;
 use crate::monitoring::status::{
     Condition, Name, ProxyState, Readiness, Ready, Reported, Severity, Standing, Status,
 };
@@ -122,12 +123,21 @@ pub struct Group {
     pub standing: Option<Reported<Standing>>,
     /// The check that fails on that host, so that clients probably get errors; null if none does.
     pub failing_check: Option<String>,
+    /// A check that fails there, but is new and has not passed on any host, so that it may be wrong.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub new_failing_check: Option<String>,
+    /// Whether the database on that host takes no clients. `failing-check` names the check that says so.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub database_refuses: bool,
     /// Whether HAProxy has no server up on that host.
     #[serde(default)]
     pub lacks_servers: bool,
     /// The backups that ask for its addresses as a client does, if none of them gets an answer.
     #[serde(default)]
     pub unanswered: Vec<String>,
+    /// The backups that no longer reach its port, although nothing moves because the holder has clients.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shut_out: Vec<String>,
     /// When that host began to serve it.
     pub since: Option<Timestamp>,
     /// Why it moved to that host.
@@ -192,6 +202,17 @@ impl Group {
     /// The first backup with this answer.
     pub fn backup_that_is(&self, ready: Ready) -> Option<&Backup> {
         self.backups.iter().find(|backup| backup.readiness.ready == ready)
+    }
+
+    /// Its [obstacle](Self::obstacle) in a few words.
+    pub fn obstacle_words(&self, summary: &Summary) -> Option<String> {
+        let obstacle = self.obstacle.as_ref()?;
+        let host = obstacle.about.as_ref().unwrap_or(&summary.node);
+        Some(if obstacle.name.meaning().takeover == Takeover::NoService {
+            format!("{host} may not serve after a failover")
+        } else {
+            format!("vipd on {host} would not start after a reboot")
+        })
     }
 
     /// Whether it has a lease, two nodes and no witness, and the backup is ready. Such hosts never have a
@@ -328,7 +349,7 @@ pub struct Problem {
     pub since: Timestamp,
     /// The names of the conditions that this one causes.
     pub explains: Vec<String>,
-    /// The check or the hook that it concerns, if any.
+    /// The check or the hook that it concerns, if any, or its ports or backends with spaces between.
     #[serde(skip)]
     pub subject: Option<String>,
 }
@@ -338,6 +359,11 @@ impl Problem {
     pub fn troubles(&self, group: &str) -> bool {
         let is_about = self.groups.is_empty() || self.groups.iter().any(|name| name == group);
         is_about && self.severity >= Level::Warn
+    }
+
+    /// What is wrong, without the effect and the advice.
+    pub(crate) fn first_sentence(&self) -> &str {
+        self.text.split(". ").next().unwrap_or_default()
     }
 
     /// The name of the condition, and those of the conditions that it causes.

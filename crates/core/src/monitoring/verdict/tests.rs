@@ -200,7 +200,7 @@ fn a_holder_whose_database_refuses_clients_is_down() {
 fn an_obstacle_on_any_host_is_not_safe_but_a_mere_edit_is() {
     for (name, severity, outlook) in [
         ("would-not-serve", Severity::Warn, "NOT SAFE: hap2 may not serve"),
-        ("file-not-loaded", Severity::Warn, "NOT SAFE: hap2 would not be back"),
+        ("file-not-loaded", Severity::Warn, "NOT SAFE: vipd on hap2 would not start"),
         ("file-not-loaded", Severity::Info, "Safe if 1"),
         ("hook-failed", Severity::Warn, "Safe if 1"),
     ] {

@@ -80,6 +80,10 @@ pub(crate) fn sign_words(group: &Group, check: &CheckState) -> Option<Words> {
         Sign::ServersTakenOut => Some(Fitness::ServersTakenOut { node: None }.into()),
         Sign::Slow => Some(Fitness::ClientsWait { node: None, is_stalled: false }.into()),
         Sign::Stalled => Some(Fitness::ClientsWait { node: None, is_stalled: true }.into()),
+        // A check without a result has a condition of its own.
+        Sign::DatabaseRefuses if check.verdict == Some(true) => {
+            Some(Fitness::DatabaseRefuses { node: None, found: &check.found }.into())
+        }
         Sign::Hung
         | Sign::Waiting
         | Sign::PortGone

@@ -18,6 +18,8 @@ use vipd_formats::types::{
 use crate::addresses::interfaces::Interfaces;
 use crate::addresses::links::Links;
 use crate::addresses::links::peer::{Peer, merge, peers};
+use crate::health::check::CheckState;
+use crate::health::new_checks::NewChecks;
 use crate::lease::Lease;
 use crate::monitoring::status::Role;
 use crate::monitoring::status::faults::NotReady;
@@ -48,6 +50,7 @@ pub(crate) struct Host {
     pub(crate) interfaces: Interfaces,
     pub(crate) peers: Vec<Peer>,
     pub(crate) contacts: Contacts,
+    pub(crate) new_checks: NewChecks,
     advertised_ports: Vec<IfIndex>,
     needs_refresh: bool,
 }
@@ -69,6 +72,7 @@ impl Host {
             links: Links::default(),
             interfaces: Interfaces::default(),
             contacts: Contacts::default(),
+            new_checks: NewChecks::default(),
             advertised_ports: Vec::new(),
             needs_refresh: true,
         }
@@ -104,7 +108,12 @@ impl Host {
     }
 
     /// Puts another configuration in force, and returns the old one.
-    pub(crate) fn replace_config(&mut self, config: Arc<Config>) -> Arc<Config> {
+    pub(crate) fn replace_config(&mut self, now: Instant, config: Arc<Config>) -> Arc<Config> {
+        let fails = |check: &str| {
+            self.groups.values().any(|group| group.health.get(check).is_some_and(CheckState::fails))
+        };
+        self.new_checks.reload(now, &self.config, &config, fails);
+
         // The daemon refuses a file without this host, so it is found.
         self.me = config.find(self.name()).map_or(self.me, |me| config.voter_ix(me));
         self.peers = merge(std::mem::take(&mut self.peers), peers(&config, self.me));

@@ -774,6 +774,16 @@ impl Config {
         checks.filter(|check| check.effect == Effect::Role)
     }
 
+    /// Whether one of those checks asks for the primary.
+    pub fn follows_primary(&self, group: &Group) -> bool {
+        let is_of_primary =
+            |url: &String| url.split('?').next().is_some_and(|url| url.ends_with("/primary"));
+        self.role_checks(group).any(|check| {
+            matches!(&check.what, Probe::Patroni(http) if http.urls.iter().any(is_of_primary))
+                || matches!(&check.what, Probe::Postgresql(what) if what.role == Some(ServerRole::Primary))
+        })
+    }
+
     /// Whether vipd would notice a failed service of the group, or of one with the same `sync`.
     pub fn watches(&self, group: &Group) -> bool {
         let has_check =

@@ -39,6 +39,11 @@ pub enum Fact<'a> {
     /// Whether it could take the group over now; no verdict if that is not known yet. The text has the
     /// name of the requirement that is not met, and the names of what it concerns. Since 0.7.0.
     Ready { group: &'a str },
+    /// Whether the database takes clients, as far as this check of its role knows. Since 0.7.0.
+    TakesClients { check: &'a str },
+    /// A reload has added or changed the check, and it has not passed on any host. It is sent, as
+    /// failing, only while that lasts. Since 0.7.0.
+    NewCheck { check: &'a str },
 
     // These take the place of the group in a `NoticeEntry::Ports`.
     /// The ports of its own proxy. Since 0.5.0.
@@ -61,6 +66,9 @@ pub enum Fact<'a> {
     CannotFence { node: &'a str },
     /// It will send the all-clear for the group.
     Incident { group: &'a str },
+    /// It has a warning about the group, so not all is well. The text says which, and is empty for a
+    /// moment after the last one. Since 0.7.0.
+    Warns { group: &'a str },
     /// It has alerts sent to the hook, since that time.
     Sends { hook: &'a str },
     /// It is calling the hook, since that time.
@@ -70,6 +78,8 @@ pub enum Fact<'a> {
     /// It has delivered an alert of this kind, which was raised at that time. Since 0.6.0, the kind may
     /// also be the subject of a minor warning.
     Sent { hook: &'a str, group: &'a str, kind: &'a str },
+    /// The hook has been told of this trouble, which has not ended. Since 0.7.0.
+    Stands { hook: &'a str, group: &'a str, trouble: &'a str },
     /// The last alert that any host has delivered is an alarm. Since 0.5.0.
     LastAlarm { hook: &'a str, group: &'a str },
     /// It is an all-clear. Since 0.5.0.
@@ -109,6 +119,8 @@ impl fmt::Display for Fact<'_> {
             Self::LostBackends { check } => write!(f, "backends {check}"),
             Self::WorkingBackends { check, part } => write!(f, "working {check} {part}"),
             Self::Ready { group } => write!(f, "ready {group}"),
+            Self::TakesClients { check } => write!(f, "takes clients {check}"),
+            Self::NewCheck { check } => write!(f, "new check {check}"),
             Self::OwnPorts { group } => write!(f, "ports {group}"),
             Self::FloatingPort { group } => write!(f, "floating port {group}"),
             Self::FaultOfGroup { condition, group } => write!(f, "fault {condition} {group}"),
@@ -119,6 +131,8 @@ impl fmt::Display for Fact<'_> {
             Self::DefaultRoute(Family::V6) => f.write_str("default route 6"),
             Self::CannotFence { node } => write!(f, "cannot-fence {node}"),
             Self::Incident { group } => write!(f, "incident {group}"),
+            Self::Warns { group } => write!(f, "warns {group}"),
+            Self::Stands { hook, group, trouble } => write!(f, "stands {hook} {group} {trouble}"),
             Self::Sends { hook } => write!(f, "sends {hook}"),
             Self::Tries { hook } => write!(f, "tries {hook}"),
             Self::Works { hook } => write!(f, "works {hook}"),

@@ -110,7 +110,7 @@ fn a_drain_that_would_do_harm_becomes_a_plain_move() {
     each_cluster(KEY, |world| {
         world.hosts[OLD].drain.local_use.open = 1;
         shut_down(world);
-        assert_skipped(world, "programs on lb1 itself");
+        assert_skipped(world, "programs or containers on lb1 itself");
     });
     each_cluster(KEY, |world| {
         world.hosts[NEW].drain.has_large_receive = true;

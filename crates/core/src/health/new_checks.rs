@@ -1,0 +1,54 @@
+//! The checks that a reload has added or changed, and that have not passed on any host since.
+//!
+//! Such a check may simply be wrong, so its failure is no evidence of an outage. It moves the address
+//! like any other.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use vipd_formats::config::Config;
+use vipd_formats::types::Instant;
+
+/// For so long, another host may still report the result of an older check with the same name.
+const ROLLOUT_TIME: Duration = Duration::from_secs(5);
+
+/// By their names, with the time of the reload.
+#[derive(Debug, Default)]
+pub(crate) struct NewChecks(BTreeMap<String, Instant>);
+
+impl NewChecks {
+    /// Follows a new file. `fails` says whether a check of the old one fails on this host.
+    pub(crate) fn reload(
+        &mut self,
+        now: Instant,
+        old: &Config,
+        new: &Config,
+        fails: impl Fn(&str) -> bool,
+    ) {
+        let before = std::mem::take(&mut self.0);
+        for check in &new.checks {
+            let name = &check.name;
+            let new_since = before.get(name).copied();
+            // An outage does not end because somebody edits the check that shows it.
+            let shows_outage = new_since.is_none() && fails(name);
+
+            if !old.checks.contains(check) && !shows_outage {
+                self.0.insert(name.clone(), now);
+            } else if let Some(since) = new_since {
+                self.0.insert(name.clone(), since);
+            }
+        }
+    }
+
+    pub(crate) fn record_pass(&mut self, check: &str) {
+        self.0.remove(check);
+    }
+
+    pub(crate) fn record_passes_elsewhere(&mut self, now: Instant, passes: impl Fn(&str) -> bool) {
+        self.0.retain(|check, since| now < *since + ROLLOUT_TIME || !passes(check));
+    }
+
+    pub(crate) fn contains(&self, check: &str) -> bool {
+        self.0.contains_key(check)
+    }
+}
