@@ -14,7 +14,7 @@ use crate::monitoring::message::Monitoring;
 use crate::monitoring::status::{Condition, Note, Severity, Status};
 use crate::node::event::notice::Notice;
 
-use super::incident::{FLAP_WINDOW, LONG_OUTAGE};
+use super::incident::FLAP_WINDOW;
 use super::last_word::{LastWords, Word};
 use super::words;
 
@@ -36,6 +36,7 @@ pub(super) enum Kind {
     Failover,
     Warning,
     Served,
+    Repaired,
     Resolved,
     Flapping,
 }
@@ -45,6 +46,7 @@ named!(Kind {
     "failover" => Failover,
     "warning" => Warning,
     "served" => Served,
+    "repaired" => Repaired,
     "resolved" => Resolved,
     "flapping" => Flapping,
 });
@@ -57,6 +59,7 @@ impl Kind {
             Self::Failover => &[Self::Failover, Self::Served],
             Self::Warning => &[Self::Warning, Self::Failover, Self::Down, Self::Served],
             Self::Served => &[Self::Served, Self::Resolved],
+            Self::Repaired => &[Self::Repaired],
             Self::Resolved => &[Self::Resolved],
             Self::Flapping => &[Self::Flapping],
         }
@@ -75,9 +78,13 @@ pub(super) struct Alert {
     pub(super) since: Instant,
     /// Whether this host heard no other one, so that only its own network may have failed.
     pub(super) was_cut_off: bool,
-    /// The subjects of the concerns that need an alert of their own. No other alert replaces this one.
+    /// The subjects of the concerns that need an alert of their own, or of the repairs. No other alert
+    /// replaces this one.
     #[serde(default)]
     pub(super) subjects: Vec<String>,
+    /// The keys of all concerns that it is the first to tell, as far as this host knows.
+    #[serde(default)]
+    pub(super) covers: Vec<String>,
 }
 
 fn receipt<'a>(hook: &'a str, group: &'a str, kind: Kind) -> Fact<'a> {
@@ -98,6 +105,14 @@ impl Alert {
             return self.kind.equivalents().iter().any(|kind| is_sent(kind.word()));
         }
         self.subjects.iter().all(|subject| is_sent(subject))
+    }
+
+    /// Whether another host knows that this warning was told before this host had it, or before it booted.
+    fn is_old_news(&self, hook: &str, status: &Status) -> bool {
+        let stands = |trouble: &String| {
+            status.notices.latest(Fact::Stands { hook, group: &self.group, trouble }).is_some()
+        };
+        self.kind == Kind::Warning && !self.covers.is_empty() && self.covers.iter().all(stands)
     }
 
     /// Whether to drop this alert: it was raised in a partition, and the holder reports for that time.
@@ -132,6 +147,9 @@ pub(super) struct Queue {
     /// a queue here, so this host must send an all-clear after it, even if another one has.
     #[serde(default)]
     may_be_late: BTreeSet<String>,
+    /// The concerns that any host has told this hook, until they end here: their groups and their keys.
+    #[serde(default)]
+    standing: BTreeSet<(String, String)>,
     #[serde(skip)]
     pub(super) is_script: bool,
     /// The groups for which the news that they flap was disproved, until the monitor has taken them.
@@ -153,7 +171,7 @@ impl Queue {
 
     pub(super) fn add<'a>(&mut self, alerts: impl Iterator<Item = &'a Alert>) {
         for alert in alerts {
-            let is_recovery = matches!(alert.kind, Kind::Served | Kind::Resolved);
+            let is_recovery = matches!(alert.kind, Kind::Served | Kind::Repaired | Kind::Resolved);
             if !is_recovery {
                 self.disproved.retain(|group| *group != alert.group);
             }
@@ -234,9 +252,12 @@ impl Queue {
                     self.disproved.push(alert.group);
                 }
                 self.failure = None;
-            } else if !is_owed
-                && (alert.was_sent_by_peer(hook, status) || self.is_summarized(hook, &alert))
+            } else if alert.is_old_news(hook, status)
+                || (!is_owed && alert.was_sent_by_peer(hook, status))
             {
+                self.record_standing(&alert);
+                self.failure = None;
+            } else if !is_owed && self.is_summarized(hook, &alert) {
                 self.failure = None;
             } else if status.now < alert.raised_at + GIVE_UP {
                 self.waiting.push_back(alert);
@@ -258,20 +279,31 @@ impl Queue {
             return false;
         }
 
+        let has_sent_since = |kind| {
+            self.receipts.get(&receipt(hook, &alert.group, kind).to_string()) >= Some(&summary_at)
+        };
         match alert.kind {
-            // The summaries do not end a warning that this host has sent since.
-            Kind::Resolved => {
-                self.receipts.get(&receipt(hook, &alert.group, Kind::Warning).to_string())
-                    < Some(&summary_at)
-            }
+            // The summaries do not end an alarm that this host has sent since.
+            Kind::Resolved => !has_sent_since(Kind::Warning) && !has_sent_since(Kind::Down),
             Kind::Flapping => true,
-            // The other host has counted one outage more than this one, and took this outage for
-            // flapping. Its end must not be the last word before those that are held back.
-            Kind::Served => {
-                summary_at + SKEW >= alert.since && alert.raised_at < alert.since + LONG_OUTAGE
-            }
-            Kind::Down | Kind::Failover | Kind::Warning => false,
+            Kind::Down | Kind::Failover | Kind::Warning | Kind::Served | Kind::Repaired => false,
         }
+    }
+
+    fn record_standing(&mut self, alert: &Alert) {
+        self.standing.extend(alert.covers.iter().map(|key| (alert.group.clone(), key.clone())));
+    }
+
+    /// `stands` takes the name of a group and the key of a concern.
+    pub(super) fn forget_ended(&mut self, stands: impl Fn(&str, &str) -> bool) {
+        self.standing.retain(|(group, key)| stands(group, key));
+    }
+
+    pub(super) fn standing(&self, hook: &str) -> impl Iterator<Item = Notice> {
+        let all = self.standing.iter();
+        all.map(move |(group, trouble)| {
+            Notice::new(Fact::Stands { hook, group, trouble }, Instant::BOOT)
+        })
     }
 
     /// A failure is over when the hook has worked on any host, be it only for a test.
@@ -317,6 +349,8 @@ impl Queue {
             let receipt = Fact::Sent { hook, group: &alert.group, kind };
             self.receipts.insert(receipt.to_string(), alert.raised_at);
         }
+
+        self.record_standing(alert);
 
         let is_all_clear = alert.kind == Kind::Resolved && alert.severity == Severity::Info;
         let word = if is_all_clear { Word::AllClear } else { Word::Alarm };

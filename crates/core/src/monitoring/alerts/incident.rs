@@ -5,16 +5,19 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::fact::Fact;
 use vipd_formats::wire::peer::name_hash;
 
 use crate::commands::rollout::witness::heard_nodes;
 use crate::monitoring::status::moves::Move;
 use crate::monitoring::status::{Cause, Name, Role};
 use crate::monitoring::verdict::{HostState, State};
+use crate::node::event::notice::Notice;
 
-use super::concerns::{self, Concern, Urgency};
+use super::concerns::{self, Concern, TOGETHER, Urgency};
 use super::delivery::{Alert, Kind};
 use super::lasting::LastingVerdict;
+use super::repairs::Repairs;
 use super::sight::Sight;
 use super::start::Start;
 use super::{Poll, words};
@@ -23,15 +26,19 @@ use super::{Poll, words};
 const BOOT_TIME: Duration = Duration::from_mins(1);
 /// A host that learns of a move later than this was away, and leaves the alert to the others.
 const RECENT_MOVE: Duration = Duration::from_secs(15);
-/// Minor warnings that begin within this time probably have one cause.
-const TOGETHER: Duration = Duration::from_secs(30);
 /// For how long nothing must be wrong before an incident ends.
 pub(super) const CALM: Duration = Duration::from_secs(10);
 /// A group flaps if it raises the same alarm for the third time within this time.
 pub(super) const FLAP_WINDOW: Duration = Duration::from_mins(10);
 const REPEATS: usize = 2;
+/// The end of a warning is repeated until its notice has expired on the other hosts.
+const RETRACTION_POLLS: u8 = 6;
 /// An outage of this length is no flapping, and is always reported.
-pub(super) const LONG_OUTAGE: Duration = Duration::from_mins(1);
+pub(super) const LONG_OUTAGE: Duration = Duration::from_secs(15);
+/// An alert that is raised this long after an outage began is not the one that calls it flapping.
+const AFTER_FLAPPING: Duration = Duration::from_secs(10);
+/// The same for a host that is cut off, which proves nothing about the clients.
+const LONG_BLINDNESS: Duration = Duration::from_mins(1);
 
 /// If the host that raised an alarm has forgotten it, the others try for this long to send the all-clear.
 const ALL_CLEAR_TIME: Duration = Duration::from_mins(30);
@@ -45,6 +52,8 @@ pub(super) enum News<'a> {
     /// This host cannot know whether clients are served.
     CutOff,
     Failover(&'a Move),
+    /// The group has followed the primary of a database, for whatever reason that has changed.
+    NewPrimary(&'a Move),
     /// There is at least one concern.
     Warning(Vec<Concern>),
     /// A host serves after a time in which none did, and this one did not run.
@@ -57,6 +66,8 @@ pub(super) enum News<'a> {
     Served {
         outage: Duration,
     },
+    /// These concerns have ended, but another one stands, here or on another host.
+    Repaired(Vec<Concern>),
     Resolved {
         after: Duration,
         outage: Duration,
@@ -70,7 +81,8 @@ impl News<'_> {
     pub(super) fn kind(&self) -> Kind {
         match self {
             Self::Down => Kind::Down,
-            Self::Failover(_) => Kind::Failover,
+            Self::Failover(_) | Self::NewPrimary(_) => Kind::Failover,
+            Self::Repaired(_) => Kind::Repaired,
             Self::CutOff | Self::Warning(_) => Kind::Warning,
             Self::Served { .. } | Self::Restarted { is_calm: false } => Kind::Served,
             Self::Resolved { .. } | Self::Restarted { is_calm: true } | Self::Settled => {
@@ -91,6 +103,12 @@ pub(super) struct Incident {
     concerns: Vec<(Concern, Instant)>,
     /// Since when nothing is wrong.
     calm_since: Option<Instant>,
+    /// Since when the group is OK, and no other host has a warning either.
+    #[serde(default)]
+    well_since: Option<Instant>,
+    /// For how many more polls the others are told that this host no longer has a warning.
+    #[serde(default)]
+    retraction_left: u8,
     open: Option<Open>,
     /// The alarms within [`FLAP_WINDOW`], including those that were held back. Warnings have their subject.
     alarms: Vec<((Kind, Option<u64>), Instant)>,
@@ -98,6 +116,9 @@ pub(super) struct Incident {
     summary_at: Option<Instant>,
     /// Whether the alert DOWN was sent for the outage that is under way.
     is_down_sent: bool,
+    /// Whether an alert about flapping has mentioned that outage.
+    #[serde(default)]
+    is_down_mentioned: bool,
     #[serde(default)]
     cut_off: CutOffAlarm,
     #[serde(default)]
@@ -122,8 +143,13 @@ struct Open {
     is_down: bool,
     /// For how long the group was DOWN in all.
     outage: Duration,
-    /// The subjects of the concerns that an alarm has covered.
+    /// The keys of the concerns that an alarm has covered.
     told: BTreeSet<String>,
+    #[serde(default)]
+    repairs: Repairs,
+    /// When an outage last ended. The alert for that also stands for what ends with it.
+    #[serde(default)]
+    served_at: Option<Instant>,
 }
 
 impl Incident {
@@ -149,6 +175,9 @@ impl Incident {
             self.moves_from = poll.now;
         }
 
+        let mut untold: Vec<_> = self.concerns.iter().map(|(concern, _)| concern.clone()).collect();
+        untold.retain(|concern| !self.was_told(concern));
+
         let found = match (poll.sight(), verdict.down_since()) {
             (Sight::Blind, _) => self.while_blind(poll, verdict),
             (Sight::Awaited, _) => return None,
@@ -162,10 +191,41 @@ impl Incident {
             found.or_else(|| self.long_outage(poll, verdict)).or_else(|| self.summary(poll.now))?;
 
         self.is_down_sent |= news.kind() == Kind::Down;
+        self.is_down_mentioned |=
+            news.kind() == Kind::Flapping && poll.group.state == State::NotServed;
         if matches!(news, News::CutOff) {
             self.cut_off = CutOffAlarm::Sent;
         }
-        Some(words::alert(poll, &news, since))
+
+        let covered: Vec<_> = untold.into_iter().filter(|concern| self.was_told(concern)).collect();
+        Some(words::alert(poll, &news, since, &covered))
+    }
+
+    /// Whether people were told of the concern with this key, and not yet of its end.
+    pub(super) fn has_told(&self, key: &str) -> bool {
+        self.open.as_ref().is_some_and(|open| open.told.contains(key))
+    }
+
+    /// The notice that keeps the other hosts from saying that all is well. The warning need not have been told
+    /// in this boot.
+    pub(super) fn warning_notice(&mut self, poll: &Poll<'_>) -> Option<Notice> {
+        let counts = |concern: &&Concern| {
+            // The others see for themselves whether a host that they hear is ready.
+            let is_obvious = concern.is_of_whole_host() && !poll.is_gone(&concern.host);
+            !is_obvious && (concern.urgency != Urgency::Reminder || self.was_told(concern))
+        };
+        let first = self.concerns.iter().map(|(concern, _)| concern).find(counts);
+        let warning = first.map(|concern| concern.what.as_str()).or_else(|| poll.excused_failure());
+
+        // A notice outlives its last repetition, so the end of a warning must be said, too.
+        if warning.is_some() {
+            self.retraction_left = RETRACTION_POLLS;
+        } else {
+            self.retraction_left = self.retraction_left.checked_sub(1)?;
+        }
+
+        let notice = Notice::new(Fact::Warns { group: &poll.group.name }, Instant::BOOT);
+        Some(Notice { detail: warning.unwrap_or_default().to_owned(), ..notice })
     }
 
     /// Whether this host will send the all-clear for something.
@@ -180,10 +240,10 @@ impl Incident {
 
     /// The all-clear for an alarm that no host remembers raising, if all is well.
     pub(super) fn all_clear(&self, poll: &Poll<'_>) -> Option<Alert> {
-        let calm_for = poll.now.since(self.calm_since?);
-        let is_due = (2 * CALM..ALL_CLEAR_TIME).contains(&calm_for) && !self.is_open();
-        let is_well = poll.group.state == State::Ok && poll.details.role != Role::VotesOnly;
-        (is_due && is_well).then(|| words::alert(poll, &News::Settled, poll.now))
+        let well_for = poll.now.since(self.well_since?);
+        let is_due = (2 * CALM..ALL_CLEAR_TIME).contains(&well_for) && !self.is_open();
+        let is_node = poll.details.role != Role::VotesOnly;
+        (is_due && is_node).then(|| words::alert(poll, &News::Settled, poll.now, &[]))
     }
 
     /// The alert of a node that has stopped, if it leaves nobody to serve or to say so.
@@ -209,7 +269,7 @@ impl Incident {
         if poll.details.role != Role::VotesOnly {
             for concern in concerns::all(poll) {
                 let known = before.iter().find(|(known, _)| {
-                    (&known.subject, known.urgency) == (&concern.subject, concern.urgency)
+                    known.key() == concern.key() && known.urgency == concern.urgency
                 });
                 self.concerns.push((concern, known.map_or(poll.now, |(_, since)| *since)));
             }
@@ -223,23 +283,49 @@ impl Incident {
         let is_missing = |state: HostState| state.is_gone() || state == HostState::NotReady;
         let misses_host = poll.details.role == Role::VotesOnly
             && poll.summary.hosts.iter().any(|host| is_missing(host.state));
-        if has_concern || misses_host || poll.group.state == State::NotServed {
+        let is_served = poll.group.state != State::NotServed;
+        if has_concern || misses_host || !is_served || awaits_checks(poll) {
             self.calm_since = None;
         } else {
             self.calm_since.get_or_insert(poll.now);
         }
 
+        let is_well = poll.group.state == State::Ok && !poll.has_distant_warning();
+        if is_well && self.calm_since.is_some() {
+            self.well_since.get_or_insert(poll.now);
+        } else {
+            self.well_since = None;
+        }
+
+        self.follow_repairs(poll, before);
+
         // If such a concern returns, it is news again.
-        if let Some(open) = &mut self.open
-            && poll.now >= open.last_alarm + CALM
+        if let Some(Open { told, repairs, last_alarm, .. }) = &mut self.open
+            && poll.now >= *last_alarm + CALM
             && (has_concern || self.summary_at.is_some())
         {
-            open.told.retain(|told| self.concerns.iter().any(|(now, _)| now.subject == *told));
+            let stands = |key: &String| self.concerns.iter().any(|(now, _)| now.key() == *key);
+            told.retain(|key| stands(key) || repairs.contains(key));
         }
     }
 
+    /// `before` has the concerns of the last poll.
+    fn follow_repairs(&mut self, poll: &Poll<'_>, before: Vec<(Concern, Instant)>) {
+        let Some(open) = &mut self.open else { return };
+
+        let ends_with_outage =
+            open.is_down || open.served_at.is_some_and(|at| poll.now < at + CALM);
+        for (concern, _) in before {
+            let key = concern.key();
+            if open.told.contains(&key) && !open.repairs.contains(&key) && !ends_with_outage {
+                open.repairs.add(poll.now, concern);
+            }
+        }
+        open.repairs.update(poll, &self.concerns);
+    }
+
     fn was_told(&self, concern: &Concern) -> bool {
-        self.open.as_ref().is_some_and(|open| open.told.contains(&concern.subject))
+        self.has_told(&concern.key())
     }
 
     /// Whether it is this host's turn to say that it sees no holder.
@@ -257,7 +343,10 @@ impl Incident {
 
     /// Returns news, and since when they are true.
     fn while_down(&mut self, poll: &Poll<'_>, since: Instant) -> Option<(News<'static>, Instant)> {
-        self.moves_from = poll.now;
+        // The end of the outage tells a move, but not that the database has another primary.
+        if !poll.follows_primary {
+            self.moves_from = poll.now;
+        }
         if !self.may_raise_outage(poll) || poll.group.state != State::NotServed {
             return None;
         }
@@ -292,44 +381,85 @@ impl Incident {
         let now = poll.now;
         self.cut_off = CutOffAlarm::None;
         if self.start.take_ended_outage(poll) {
-            let is_calm = self.calm_since.is_some() && !self.is_open();
+            let is_calm =
+                self.calm_since.is_some() && !self.is_open() && !poll.has_distant_warning();
             if !is_calm {
                 self.raise(now, now);
             }
             return Some((News::Restarted { is_calm }, poll.status.started));
         }
 
+        let moved = poll.details.moved.as_ref().filter(|moved| self.is_new(poll, moved));
+        if let Some(moved) = moved.filter(|_| poll.follows_primary) {
+            return self.after_failover(poll, moved);
+        }
+
         if let Some(open) = self.open.as_mut().filter(|open| open.is_down) {
             let (outage, alarm) = (verdict.last_outage(), open.last_alarm);
             open.is_down = false;
             open.outage += outage;
+            open.served_at = Some(now);
             if poll.group.state == State::Ok {
                 // The backups have had the same failure, and only wait for their recovery delay.
                 self.concerns.clear();
                 self.calm_since.get_or_insert(now);
             }
-            if self.calm_since.is_some() && self.summary_at.is_none() {
+            if self.calm_since.is_some() && self.summary_at.is_none() && !poll.has_distant_warning()
+            {
                 return self.resolve();
             }
             self.raise(now, now);
             return Some((News::Served { outage }, alarm));
         }
 
-        if let Some(moved) = poll.details.moved.as_ref().filter(|moved| self.is_new(now, moved)) {
+        if let Some(moved) = moved {
             return self.after_failover(poll, moved);
         }
         if let Some(warning) = self.due_warning(now) {
             return Some(warning);
         }
 
-        if now < self.calm_since? + CALM || self.summary_at.is_some() {
+        let Some(calm_since) = self.calm_since.filter(|_| self.summary_at.is_none()) else {
+            return self.due_repairs(now);
+        };
+        if now < calm_since + CALM {
             return None;
+        }
+        if poll.has_distant_warning() {
+            // The all-clear is left to whichever host sees the end of that.
+            let (ended, since) = self.open.take()?.repairs.take_ended(now)?;
+            return Some((News::Repaired(ended), since));
         }
         self.resolve()
     }
 
-    fn is_new(&self, now: Instant, moved: &Move) -> bool {
-        moved.is_failover() && moved.since > self.moves_from && now < moved.since + RECENT_MOVE
+    /// The concerns that have ended beside one that was told and stands.
+    fn due_repairs(&mut self, now: Instant) -> Option<(News<'static>, Instant)> {
+        let flaps = self.summary_at.is_some();
+        if !flaps && !self.concerns.iter().any(|(concern, _)| self.was_told(concern)) {
+            return None;
+        }
+
+        let open = self.open.as_mut()?;
+        let (ended, since) = open.repairs.take_due(now)?;
+        for concern in &ended {
+            open.told.remove(&concern.key());
+        }
+        (!flaps).then_some((News::Repaired(ended), since))
+    }
+
+    fn is_new(&self, poll: &Poll<'_>, moved: &Move) -> bool {
+        if moved.since <= self.moves_from {
+            return false;
+        }
+
+        let is_recent = poll.now < moved.since + RECENT_MOVE;
+        if poll.follows_primary {
+            // The new primary may take clients only much later.
+            let has_changed = moved.from.as_ref().is_some_and(|from| *from != moved.to);
+            return has_changed && (is_recent || poll.details.role == Role::Active);
+        }
+        moved.is_failover() && is_recent
     }
 
     fn after_failover<'a>(
@@ -345,21 +475,20 @@ impl Incident {
         }
         self.moves_from = now;
 
-        // In a switchover, the old primary is healthy, and only has another role now.
-        let mut replicas = poll.details.candidates.iter().filter(|node| node.awaits_role);
-        let was_given_up = matches!(moved.cause, Cause::Unfit | Cause::Health);
-        if was_given_up && replicas.any(|node| Some(&node.node) == moved.from.as_ref()) {
-            return None;
-        }
-
         let gap = Duration::from_millis(moved.gap_ms.unwrap_or(0));
-        let old_holder = moved.from.iter().flat_map(|name| concerns::of_lost_host(name));
-        self.raise(now, moved.since.before(gap)).told.extend(old_holder);
+        let outage_alarm =
+            self.open.as_ref().filter(|open| open.is_down).map(|open| open.last_alarm);
+        let open = self.raise(now, moved.since.before(gap));
+        open.told.extend(moved.from.iter().flat_map(|name| concerns::of_lost_host(name)));
+        // The hosts tell by this time whether one of them has reported the end of that outage.
+        open.last_alarm = outage_alarm.unwrap_or(now);
 
         // After a pause, the messages that have waited make a move seem newer than it is.
         let is_misdated = poll.has_condition(&Name::Stalled) && poll.details.role != Role::Active;
         let since = if is_misdated { now.before(FLAP_WINDOW) } else { moved.since };
-        Some((News::Failover(moved), since))
+        let news =
+            if poll.follows_primary { News::NewPrimary(moved) } else { News::Failover(moved) };
+        Some((news, since))
     }
 
     /// A concern that has lasted, with those that have begun at about the same time.
@@ -375,7 +504,7 @@ impl Incident {
             let others = due_at(now + TOGETHER).map(|(concern, _)| concern.clone());
             all = others.filter(|concern| concern.urgency.needs_own_alert()).collect();
         }
-        self.raise(now, since).told.extend(all.iter().map(|concern| concern.subject.clone()));
+        self.raise(now, since).told.extend(all.iter().map(Concern::key));
         Some((News::Warning(all), since))
     }
 
@@ -387,7 +516,7 @@ impl Incident {
 
         let covered =
             self.concerns.iter().filter(|(concern, _)| !concern.urgency.needs_own_alert());
-        open.told.extend(covered.map(|(concern, _)| concern.subject.clone()));
+        open.told.extend(covered.map(|(concern, _)| concern.key()));
         open
     }
 
@@ -397,39 +526,40 @@ impl Incident {
         Some((News::Resolved { after, outage }, last_alarm))
     }
 
-    /// Holds back an alarm that keeps repeating, and the news of its end.
+    /// Holds back an alarm that keeps repeating, and the end of an outage that nobody has heard of.
     fn damp<'a>(&mut self, now: Instant, news: News<'a>) -> Option<News<'a>> {
-        let has_repeated =
-            |alarm| self.alarms.iter().filter(|(earlier, _)| *earlier == alarm).count() >= REPEATS;
-        let flaps = self.summary_at.is_some();
-        let was_down_sent = std::mem::take(&mut self.is_down_sent);
-
         let alarm = match &news {
-            &News::Served { outage } => {
-                // It should not be the last word before an outage that is held back.
-                let may_mislead = flaps && has_repeated((Kind::Down, None)) && outage < LONG_OUTAGE;
-                return (was_down_sent && !may_mislead).then_some(news);
+            News::Served { .. } => return self.end_outage().then_some(news),
+            News::Resolved { .. } | News::Restarted { .. } => {
+                self.end_outage();
+                return Some(news);
             }
-            News::Resolved { .. }
-            | News::Restarted { .. }
-            | News::Settled
-            | News::Flapping { .. } => {
+            News::NewPrimary(_) | News::Repaired(_) | News::Settled | News::Flapping { .. } => {
                 return Some(news);
             }
             News::Down | News::CutOff | News::Failover(_) => (news.kind(), None),
-            News::Warning(all) => (Kind::Warning, Some(name_hash(&all[0].subject))),
+            News::Warning(all) => (Kind::Warning, Some(name_hash(&all[0].key()))),
         };
-        let repeats = has_repeated(alarm);
+        let repeats =
+            self.alarms.iter().filter(|(earlier, _)| *earlier == alarm).count() >= REPEATS;
         self.alarms.push((alarm, now));
 
         if !repeats {
             return Some(news);
         }
-        if flaps {
+        if self.summary_at.is_some() {
             return None;
         }
         self.summary_at = Some(now + FLAP_WINDOW);
         Some(News::Flapping { alarms: self.alarms.len() })
+    }
+
+    /// Returns whether people have heard of the outage.
+    fn end_outage(&mut self) -> bool {
+        let was_heard_of = self.is_down_sent || self.is_down_mentioned;
+        self.is_down_sent = false;
+        self.is_down_mentioned = false;
+        was_heard_of
     }
 
     /// An outage that was taken for flapping, and has not ended.
@@ -440,14 +570,15 @@ impl Incident {
     ) -> Option<(News<'static>, Instant)> {
         if poll.sight() == Sight::Blind {
             let since = verdict.blind_since()?;
-            let goes_on = self.cut_off == CutOffAlarm::HeldBack && poll.now >= since + LONG_OUTAGE;
-            return goes_on.then_some((News::CutOff, since + LONG_OUTAGE / 2));
+            let goes_on =
+                self.cut_off == CutOffAlarm::HeldBack && poll.now >= since + LONG_BLINDNESS;
+            return goes_on.then_some((News::CutOff, since + LONG_BLINDNESS / 2));
         }
 
         let since = verdict.down_since()?;
         let was_held_back = self.open.as_ref()?.is_down && !self.is_down_sent;
         let goes_on = poll.now >= since + LONG_OUTAGE && poll.group.state == State::NotServed;
-        (was_held_back && goes_on).then_some((News::Down, since + LONG_OUTAGE / 2))
+        (was_held_back && goes_on).then_some((News::Down, since + AFTER_FLAPPING))
     }
 
     /// The summary of a group that flaps, if one is due.
@@ -455,11 +586,19 @@ impl Incident {
         let due = self.summary_at.take_if(|at| now >= *at)?;
         if self.alarms.is_empty() {
             // What is still wrong is reported as usual, and so is the end of the incident.
-            self.open.as_mut()?.told.clear();
+            let open = self.open.as_mut()?;
+            open.told.clear();
+            open.repairs = Repairs::default();
             return None;
         }
 
         self.summary_at = Some(now + FLAP_WINDOW);
         Some((News::Flapping { alarms: self.alarms.len() }, due))
     }
+}
+
+/// Whether a host has just started a check, and so cannot know yet whether an earlier warning still holds.
+fn awaits_checks(poll: &Poll<'_>) -> bool {
+    let mut checks = poll.details.candidates.iter().flat_map(|node| &node.checks);
+    checks.any(|check| check.is_awaited() && poll.now < check.since + BOOT_TIME)
 }

@@ -18,6 +18,9 @@ const POLLS: u64 = 5;
 /// When contact returns, a host may hear of the others a moment before it hears of the holder.
 const REORIENTATION: Duration = Duration::from_millis(2500);
 
+/// If two polls are this far apart, this host has paused, and the later one shows what it knew before.
+const PAUSE: Duration = Duration::from_secs(10);
+
 /// A state that counts after it was seen more often than not. Brief exceptions only delay that.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Debounced {
@@ -58,6 +61,9 @@ pub(super) struct LastingVerdict {
     /// When this host last lacked the evidence to speak of the clients.
     #[serde(default)]
     unsure_at: Option<Instant>,
+    /// When a poll last found the group DOWN before that had lasted.
+    #[serde(default)]
+    seen_down_at: Option<Instant>,
     /// The state of the last event.
     reported: State,
     /// The host that served last.
@@ -74,6 +80,13 @@ pub(super) struct Change {
 impl LastingVerdict {
     pub(super) fn update(&mut self, poll: &Poll<'_>, patience: Duration) -> Option<Change> {
         let (seen, polls) = (poll.group.state, POLLS.max(patience.as_secs()));
+        if seen == State::NotServed && !self.down.is_on {
+            let before = self.seen_down_at.replace(poll.now);
+            if before.is_some_and(|at| poll.now > at + PAUSE) {
+                self.down.against = 0;
+            }
+        }
+
         if seen == State::NotServed {
             self.down.update(self.onset(poll, patience), true, polls);
         } else {

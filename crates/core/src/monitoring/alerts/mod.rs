@@ -11,6 +11,7 @@
 //! | `lasting` | which changes of a verdict last |
 //! | `concerns` | what is worth a warning, and after what time |
 //! | `incident` | which alerts a group raises |
+//! | `repairs` | which concerns have ended beside others |
 //! | `start` | whether vipd has started during an outage |
 //! | `words` | what they say |
 //! | `delivery` | the queue of a hook, and which host sends |
@@ -25,6 +26,7 @@ mod faults;
 mod incident;
 mod last_word;
 mod lasting;
+mod repairs;
 mod sight;
 mod start;
 mod words;
@@ -90,9 +92,33 @@ struct Poll<'a> {
     summary: &'a Summary,
     group: &'a Group,
     details: &'a GroupStatus,
+    /// Whether the group goes where the primary of a database is.
+    follows_primary: bool,
 }
 
-impl Poll<'_> {
+impl<'p> Poll<'p> {
+    /// A check that fails on this host, and is no warning only because an operator keeps the host from serving.
+    fn excused_failure(&self) -> Option<&'p str> {
+        let mut failing = self.details.conditions.iter().filter(|c| c.name == Name::CheckFailing);
+        failing.find(|condition| condition.severity < Severity::Warn)?.text.split(". ").next()
+    }
+
+    /// The warnings that are no concern of this host, each with the host that has it.
+    fn distant_warnings(&self) -> impl Iterator<Item = (&'p str, &'p str)> {
+        let notices = self.status.notices.about(Fact::Warns { group: &self.group.name });
+        let of_peers = notices.map(|(host, notice)| (host.as_str(), notice.detail.as_str()));
+        let own = self.excused_failure().map(|what| (self.status.node.as_str(), what));
+        of_peers.filter(|(_, what)| !what.is_empty()).chain(own)
+    }
+
+    fn has_distant_warning(&self) -> bool {
+        self.distant_warnings().next().is_some()
+    }
+
+    fn is_gone(&self, name: &str) -> bool {
+        self.summary.hosts.iter().any(|host| host.name == name && host.state.is_gone())
+    }
+
     /// Whether the client probe has only just missed its answers, as it also does in each pause.
     fn may_be_pause(&self) -> bool {
         let mut lost = self.details.conditions.iter().filter(|c| c.name == Name::AddressUnanswered);
@@ -146,12 +172,15 @@ impl Monitor {
         let is_starting = Summary::is_starting(status);
         let (mut alerts, mut all_clears) = (Vec::new(), Vec::new());
         let mut notices = faults::notices(status);
+        let mut warnings = Vec::new();
         let mut before = std::mem::take(&mut self.groups);
         for (place, (group, details)) in summary.groups.iter().zip(&status.groups).enumerate() {
             let Some(settings) = config.groups.iter().find(|g| g.name == group.name) else {
                 continue;
             };
-            let poll = Poll { now: status.now, status, summary: &summary, group, details };
+            let follows_primary = config.follows_primary(settings);
+            let (now, summary) = (status.now, &summary);
+            let poll = Poll { now, status, summary, group, details, follows_primary };
             let known = before.remove(&group.name);
             let (mut verdict, mut incident) =
                 known.unwrap_or_else(|| (LastingVerdict::default(), Incident::new(status.now)));
@@ -175,6 +204,7 @@ impl Monitor {
             {
                 all_clears.extend(incident.all_clear(&poll));
             }
+            warnings.extend(incident.warning_notice(&poll));
             self.groups.insert(group.name.clone(), (verdict, incident));
         }
 
@@ -188,6 +218,10 @@ impl Monitor {
         for (hook, queue) in &self.queues {
             notices.extend(queue.notices(status.now, hook));
         }
+
+        // If a message cannot take all notices, it loses these.
+        notices.extend(warnings);
+        notices.extend(self.queues.iter().flat_map(|(hook, queue)| queue.standing(hook)));
 
         if notices != self.published {
             self.published.clone_from(&notices);
@@ -210,6 +244,9 @@ impl Monitor {
             let mut queue = before.remove(&hook.name).unwrap_or_else(|| Queue::new(status.now));
             queue.is_script = matches!(hook.what, HookKind::Run { .. });
             queue.listen(&hook.name, status);
+            queue.forget_ended(|group, key| {
+                self.groups.get(group).is_some_and(|(_, incident)| incident.has_told(key))
+            });
             queue.add(alerts.iter().filter(|alert| hook.is_about(&alert.group)));
             for alert in all_clears {
                 queue.add_all_clear(alert);
@@ -240,7 +277,8 @@ impl Monitor {
             let has_routers = !group.routers.is_empty()
                 || config.groups.iter().any(|g| g.name == group.name && !g.routers.is_empty());
             if !has_routers && let Some((verdict, incident)) = self.groups.get(&group.name) {
-                let poll = Poll { now: status.now, status, summary: &summary, group, details };
+                let (now, summary) = (status.now, &summary);
+                let poll = Poll { now, status, summary, group, details, follows_primary: false };
                 alerts.extend(incident.alert_at_stop(&poll, verdict));
             }
         }

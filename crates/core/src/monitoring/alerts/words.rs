@@ -5,13 +5,15 @@ use std::time::Duration;
 use vipd_formats::types::Instant;
 
 use crate::monitoring::message::duration::format_duration;
-use crate::monitoring::status::{AddressAnswer, Name, Note, Severity};
-use crate::monitoring::verdict::{Problem, State};
+use crate::monitoring::status::moves::Move;
+use crate::monitoring::status::{AddressAnswer, Cause, Name, Note, Severity};
+use crate::monitoring::verdict::{HostState, Problem, State};
+use crate::node::event::drain::DrainPhase;
 
 use super::Poll;
-use super::concerns::subject_of;
+use super::concerns::Concern;
 use super::delivery::{Alert, Kind};
-use super::incident::News;
+use super::incident::{LONG_OUTAGE, News};
 use super::lasting::Change;
 use super::sight::Sight;
 
@@ -57,14 +59,23 @@ fn seconds(time: Duration) -> String {
     }
 }
 
-pub(super) fn alert(poll: &Poll<'_>, news: &News<'_>, since: Instant) -> Alert {
+/// `covered` has the concerns that this alert is the first to tell.
+pub(super) fn alert(
+    poll: &Poll<'_>,
+    news: &News<'_>,
+    since: Instant,
+    covered: &[Concern],
+) -> Alert {
     let (node, is_blind) = (&poll.status.node, poll.sight() == Sight::Blind);
     let state = if is_blind { State::Warning } else { poll.group.state };
     // The first sentence becomes the subject of a mail.
     let (label, least) = match news {
-        News::Failover(_) => ("FAILOVER".to_owned(), Severity::Warn),
+        News::Failover(_) | News::NewPrimary(_) => ("FAILOVER".to_owned(), Severity::Warn),
         News::Flapping { .. } => (format!("FLAPPING, now {}", state.word()), Severity::Warn),
-        News::Warning(all) => (format!("WARNING, look at {}", all[0].host), Severity::Warn),
+        News::Warning(all) => {
+            (format!("WARNING, look at {}", suspect(poll, &all[0])), Severity::Warn)
+        }
+        News::Repaired(_) => ("PARTLY REPAIRED".to_owned(), Severity::Warn),
         News::Served { .. } | News::Restarted { .. } => {
             (format!("SERVED AGAIN, now {}", state.word()), Severity::Info)
         }
@@ -73,25 +84,16 @@ pub(super) fn alert(poll: &Poll<'_>, news: &News<'_>, since: Instant) -> Alert {
         }
     };
 
-    let concerns = if let News::Warning(all) = news { all.as_slice() } else { &[] };
-    let own = concerns.iter().filter(|concern| concern.urgency.needs_own_alert());
-    let subjects: Vec<_> = own.map(|concern| concern.subject.clone()).collect();
-
-    let is_subject = |problem: &Problem| subjects.contains(&subject_of(problem));
-    let mut problems: Vec<_> = poll.summary.problems.iter().collect();
-    problems.retain(|problem| problem.troubles(&poll.group.name) || is_subject(problem));
-    if let Some(first) = concerns.first() {
-        problems.sort_by_key(|problem| (!is_subject(problem), poll.host_of(problem) != first.host));
-    } else if is_blind {
-        // These say what clients get, which this host cannot know.
-        problems.retain(|problem| problem.name != Name::NobodyServes.as_str());
-    }
-    problems.truncate(MAX_PROBLEMS.max(subjects.len()));
-
+    let problems = problems(poll, news, covered);
     let mut paragraphs = Vec::from_iter(what_happened(poll, news));
     paragraphs.extend(problems.iter().map(|problem| format!("{node} reports: {}.", problem.text)));
-    if state == State::Warning && poll.problems().next().is_none() && subjects.is_empty() {
+    if state == State::Warning && problems.is_empty() {
         paragraphs.extend(unready_hosts(poll));
+    }
+    if matches!(news.kind(), Kind::Served | Kind::Repaired) && poll.problems().next().is_none() {
+        for (host, what) in poll.distant_warnings().take(MAX_PROBLEMS) {
+            paragraphs.push(format!("{host} still reports: {}.", what.trim_end_matches('.')));
+        }
     }
     if severity(state).max(least) > Severity::Info {
         paragraphs.push(format!("For more, run `vipctl status` and `vipctl events` on {node}."));
@@ -106,8 +108,92 @@ pub(super) fn alert(poll: &Poll<'_>, news: &News<'_>, since: Instant) -> Alert {
         raised_at: poll.now,
         since,
         was_cut_off: poll.summary.is_cut_off(),
-        subjects,
+        subjects: subjects(news),
+        covers: covered.iter().map(Concern::key).collect(),
     }
+}
+
+/// See [`Alert::subjects`].
+fn subjects(news: &News<'_>) -> Vec<String> {
+    if let News::Repaired(ended) = news {
+        return ended.iter().map(|concern| format!("end of {}", concern.subject)).collect();
+    }
+
+    let News::Warning(all) = news else { return Vec::new() };
+    let own = all.iter().filter(|concern| concern.urgency.needs_own_alert());
+    own.map(|concern| concern.subject.clone()).collect()
+}
+
+/// The problems that an alert quotes: the first few, and all that it is the first to tell.
+fn problems<'a>(poll: &Poll<'a>, news: &News<'_>, covered: &[Concern]) -> Vec<&'a Problem> {
+    let is_among = |concerns: &[Concern], problem: &Problem| {
+        concerns.iter().any(|concern| concern.is_about(poll, problem))
+    };
+    let due = if let News::Warning(all) = news { all.as_slice() } else { &[] };
+    let is_reminder = |problem: &Problem| {
+        due.iter()
+            .any(|concern| concern.urgency.needs_own_alert() && concern.is_about(poll, problem))
+    };
+
+    let mut problems: Vec<_> = poll.summary.problems.iter().collect();
+    problems.retain(|problem| problem.troubles(&poll.group.name) || is_reminder(problem));
+    if let Some(first) = due.first() {
+        problems
+            .sort_by_key(|problem| (!is_among(due, problem), poll.host_of(problem) != first.host));
+    } else if poll.sight() == Sight::Blind {
+        // These say what clients get, which this host cannot know.
+        problems.retain(|problem| problem.name != Name::NobodyServes.as_str());
+    }
+
+    let further = problems.split_off(MAX_PROBLEMS.min(problems.len()));
+    problems.extend(further.into_iter().filter(|problem| is_among(covered, problem)));
+    problems
+}
+
+/// Where the cause of a concern probably is.
+fn suspect<'a>(poll: &Poll<'_>, concern: &'a Concern) -> &'a str {
+    // A backup has no clients, so its proxy lets a check wait only for what is behind it.
+    let waiting = poll.problems().filter(|problem| problem.name == Name::ClientsWaiting.as_str());
+    if concern.name == Name::ClientsWaiting.as_str() && waiting.count() > 1 {
+        return "the servers behind the proxy";
+    }
+    &concern.host
+}
+
+/// The end of some concerns.
+fn repaired(poll: &Poll<'_>, ended: &[Concern]) -> String {
+    let mut sentences = Vec::new();
+    for concern in ended {
+        let mut hosts = poll.summary.hosts.iter();
+        let state = hosts.find(|host| host.name == concern.host).map(|host| host.state);
+        let sentence = match state {
+            _ if !concern.is_of_whole_host() => {
+                format!("{} no longer reports: {}.", poll.status.node, concern.what)
+            }
+            None => format!("{} has left the cluster.", concern.host),
+            Some(state) if state.seems_well() => format!("{} is back, and ready.", concern.host),
+            Some(HostState::Standby | HostState::Banned | HostState::Maintenance) => {
+                format!("{} answers, and an operator keeps it from serving.", concern.host)
+            }
+            Some(_) => format!("{} is back, but not ready to take over.", concern.host),
+        };
+        if !sentences.contains(&sentence) {
+            sentences.push(sentence);
+        }
+    }
+    sentences.join(" ")
+}
+
+fn failover(poll: &Poll<'_>, moved: &Move) -> String {
+    // Only a holder that has merely lost points leaves in this way.
+    let drain = poll.details.drain.as_ref().filter(|_| moved.cause == Cause::Health);
+    let effect = match drain.filter(|drain| Some(&drain.node) == moved.from.as_ref()) {
+        Some(drain) if !drain.is_over() || drain.phase == DrainPhase::Finished => {
+            format!("The move is graceful: {} finishes its open connections", drain.node)
+        }
+        _ => "Clients had to reconnect".to_owned(),
+    };
+    format!("The address is {}. {effect}.", moved.words())
 }
 
 fn blind_headline(poll: &Poll<'_>, label: &str) -> String {
@@ -159,6 +245,7 @@ pub(super) fn last(poll: &Poll<'_>) -> Alert {
         since: poll.now,
         was_cut_off: false,
         subjects: Vec::new(),
+        covers: Vec::new(),
     }
 }
 
@@ -181,9 +268,15 @@ fn what_happened(poll: &Poll<'_>, news: &News<'_>) -> Option<String> {
             "Clients are served again, after a time in which no host served them.".to_owned()
         }
         News::Settled => "All is well again.".to_owned(),
-        News::Failover(moved) => {
-            format!("The address is {}. Clients had to reconnect.", moved.words())
+        News::Failover(moved) => failover(poll, moved),
+        News::NewPrimary(Move { to, from, .. }) => {
+            let from = from.as_deref().unwrap_or("the old primary");
+            format!(
+                "The primary is now on {to} instead of {from}, and the address has followed it. Clients had \
+                 to reconnect. Unless somebody has ordered a switchover, look at the database on {from}."
+            )
         }
+        News::Repaired(ref ended) => repaired(poll, ended),
         News::Served { outage } => {
             format!("Clients are served again. The address was DOWN for about {}.", seconds(outage))
         }
@@ -202,7 +295,8 @@ fn what_happened(poll: &Poll<'_>, news: &News<'_>) -> Option<String> {
         }
         News::Flapping { alarms } => format!(
             "The same trouble keeps coming back. Alarms in the last ten minutes: {alarms}. Until that stops, \
-             vipd reports it once in ten minutes, and an outage when it has lasted a minute."
+             vipd reports it once in ten minutes, and an outage when it has lasted {}.",
+            seconds(LONG_OUTAGE)
         ),
     })
 }

@@ -97,23 +97,25 @@ pub enum Sharing {
     Shared(&'static str),
 }
 
-/// When a condition that lasts is alerted. `alerts/concerns.rs` has the times.
+/// When a condition that lasts is alerted, also if the status shows only its cause. `alerts/concerns.rs` has
+/// the times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Alert {
-    /// Never: it ends by itself, or with the trouble of another group.
+    /// Never. It is only a note, ends by itself or with the trouble of another group, or means that this
+    /// host sends no alerts.
     Never,
     /// Within seconds, because clients may notice it now.
     Now,
     /// The same if it is about the holder, and otherwise [`Alert::Soon`].
     NowOnHolder,
-    /// The same if no backup gets an answer, and otherwise [`Alert::Later`].
+    /// The same, unless the holder has long had it, and only the comparison with another host is new.
+    NowIfLostOnHolder,
+    /// Within seconds if no backup gets an answer, and otherwise [`Alert::Later`].
     NowIfUnanswered,
     /// Within a minute, because clients would notice it after a failover.
     Soon,
     /// The same, in one alert with all else that keeps its host from serving.
     SoonForHost,
-    /// The same, also if the status shows only its cause.
-    SoonWithCause,
     /// The same if a failover needs its host to be off, and otherwise [`Alert::Later`].
     SoonIfNeededOff,
     /// After some minutes, because nothing depends on it yet.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use vipd_core::health::progress::{Clues, Sign};
 use vipd_core::monitoring::verdict::State;
 use vipd_sim::client_network::Drops;
 use vipd_sim::world::{Clock, Fault};
@@ -12,14 +13,14 @@ use super::file::{self, Shape};
 use super::rules::Rule;
 use super::{S, Story};
 
-const MINUTE: Duration = Duration::from_mins(1);
-const NOTHING: [&str; 0] = [];
+pub(super) const MINUTE: Duration = Duration::from_mins(1);
+pub(super) const NOTHING: [&str; 0] = [];
 
-fn started(shapes: &[Shape]) -> impl Iterator<Item = Story> {
+pub(super) fn started(shapes: &[Shape]) -> impl Iterator<Item = Story> {
     shapes.iter().copied().zip(1..).map(|(shape, seed)| start(seed, file::usual(shape)))
 }
 
-fn start(seed: u64, file: String) -> Story {
+pub(super) fn start(seed: u64, file: String) -> Story {
     let mut story = Story::with_file(seed, file);
     story.world.run(10 * S);
     story.watch.hosts_changed_at = story.world.now;
@@ -31,7 +32,7 @@ fn start(seed: u64, file: String) -> Story {
 impl Story {
     /// Exactly the messages with these labels arrive within this time. Returns their texts.
     #[track_caller]
-    fn expect<const N: usize>(&mut self, time: Duration, labels: [&str; N]) -> String {
+    pub(super) fn expect<const N: usize>(&mut self, time: Duration, labels: [&str; N]) -> String {
         self.run(time).unwrap();
         let texts: Vec<_> = self.receiver.received.drain(..).map(|note| note.text).collect();
         let found: Vec<_> =
@@ -40,17 +41,17 @@ impl Story {
         texts.join("\n")
     }
 
-    fn voters(&self) -> std::ops::Range<usize> {
+    pub(super) fn voters(&self) -> std::ops::Range<usize> {
         0..self.world.config.voters().count()
     }
 
-    fn shut_down(&mut self, host: usize, time: Duration) {
+    pub(super) fn shut_down(&mut self, host: usize, time: Duration) {
         self.world.inject(Fault::Stop(host));
         self.world.run(S);
         self.begin(Happening::PowerLoss(host), time);
     }
 
-    fn warns(&self, host: usize, name: &str) -> bool {
+    pub(super) fn warns(&self, host: usize, name: &str) -> bool {
         self.summary(host).problems.iter().any(|problem| problem.name == name)
     }
 }
@@ -359,13 +360,14 @@ fn flapping_hides_neither_a_long_outage_nor_another_fault() {
             story.nodes().for_each(|node| story.begin(Happening::Standby(node), time));
         };
         for _ in 0..4 {
-            outage(&mut story, 12 * S);
+            outage(&mut story, 8 * S);
             story.run(40 * S).unwrap();
         }
-        story.expect(S, ["DOWN", "OK", "DOWN", "OK", "FLAPPING"]);
+        story.expect(S, ["DOWN", "OK", "DOWN", "OK", "FLAPPING", "SERVED AGAIN"]);
 
-        outage(&mut story, 90 * S);
-        story.expect(2 * MINUTE, ["DOWN", "SERVED AGAIN"]);
+        outage(&mut story, 25 * S);
+        story.expect(20 * S, ["DOWN"]);
+        story.expect(20 * S, ["SERVED AGAIN"]);
 
         let backup = story.draw_backup();
         story.begin(Happening::PowerLoss(backup), 2 * MINUTE);
@@ -432,7 +434,7 @@ fn the_loss_of_a_host_that_was_unhealthy_is_news() {
 }
 
 #[test]
-fn a_switchover_of_the_database_sends_nothing_but_a_lost_primary_does() {
+fn each_change_of_the_primary_is_one_failover() {
     let check =
         "[[check]]\nname = 'require'\npatroni = ['http://127.0.0.1:8008']\neffect = 'require'\n";
     let mut story = Story::for_incidents(1, file::usual(Shape::Three) + check);
@@ -445,13 +447,42 @@ fn a_switchover_of_the_database_sends_nothing_but_a_lost_primary_does() {
     story.world.run(10 * S);
     story.expect(MINUTE, NOTHING);
 
+    for (old, new) in [(0, 1), (1, 2), (2, 0)] {
+        set_role(&mut story, old, false);
+        story.run(2 * S).unwrap();
+        set_role(&mut story, new, true);
+        let text = story.expect(MINUTE, ["FAILOVER", "OK"]);
+        assert!(text.contains(&format!("primary is now on lb{}", new + 1)), "{text}");
+    }
+
     set_role(&mut story, 0, false);
-    story.run(2 * S).unwrap();
+    story.expect(20 * S, ["DOWN"]);
     set_role(&mut story, 1, true);
-    story.expect(2 * MINUTE, NOTHING);
-    assert_eq!(story.used(), 1);
+    story.expect(MINUTE, ["FAILOVER", "OK"]);
 
     story.begin(Happening::PowerLoss(1), 5 * MINUTE);
     set_role(&mut story, 2, true);
     story.expect(20 * S, ["FAILOVER"]);
+}
+
+#[test]
+fn a_primary_that_takes_no_clients_is_down_on_every_node_and_keeps_the_address() {
+    let check =
+        "[[check]]\nname = 'role'\npatroni = ['http://127.0.0.1:8008']\neffect = 'require'\n";
+    let mut story = Story::for_incidents(1, file::usual(Shape::Three) + check);
+    story.waived = &[Rule::Served, Rule::Patience, Rule::NoBetterHost, Rule::DownEnds];
+    (1..3).for_each(|replica| _ = story.world.machine(replica).broken.insert("role".to_owned()));
+    story.world.run(10 * S);
+    story.expect(MINUTE, NOTHING);
+
+    let refusal = Clues { sign: Some(Sign::DatabaseRefuses), ..Clues::default() };
+    story.world.machine(0).clues.insert("role".to_owned(), (true, refusal));
+    assert!(story.expect(10 * S, ["DOWN"]).contains("the database on this host takes no clients"));
+    for node in story.nodes() {
+        assert!(story.verdict(node).verdict.contains("is on lb1, but CLIENTS ARE REFUSED"));
+    }
+
+    story.world.machine(0).clues.clear();
+    story.expect(10 * S, ["OK"]);
+    assert_eq!(story.used(), 0);
 }

@@ -15,11 +15,13 @@ mod file;
 mod incidents;
 mod monitors;
 mod mutants;
+mod news;
 mod planned;
 mod readiness;
 mod receiver;
 mod rules;
 mod scenes;
+mod table;
 mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -210,7 +212,7 @@ fn a_stalled_drain_goes_on_behind_a_closed_gate() {
 
 /// In an overload, one host calls the third outage flapping, while the other has seen only two.
 #[test]
-fn served_again_is_not_the_last_word_before_outages_that_are_held_back() {
+fn an_outage_is_told_if_the_hosts_disagree_on_flapping() {
     Story::new(10287).play(Story::any_scene).unwrap();
 }
 

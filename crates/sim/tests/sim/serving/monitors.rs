@@ -92,7 +92,10 @@ impl Story {
         self.run_receiver();
 
         let (now, is_served) = (self.world.now, self.are_clients_served());
-        if is_served {
+        // The time for an alert does not run while the only nodes that are left stand still.
+        let stands_still = self.nodes().any(|node| self.world.is_paused(node))
+            && !self.nodes().any(|node| self.runs(node));
+        if is_served || stands_still {
             self.monitors.served_at = now;
         }
         if !is_served || self.repairs.next_time().is_some() {
@@ -188,7 +191,7 @@ impl Story {
         }
 
         let flaps = self.monitors.summary_at.is_some_and(|at| now < at + 10 * MINUTE);
-        if flaps && now <= *served_at + MINUTE + ALERT_WITHIN {
+        if flaps && now <= *served_at + 2 * ALERT_WITHIN {
             self.excuses.insert(Excuse::Flapping);
             return Ok(());
         }

@@ -66,7 +66,7 @@ pub(super) enum Excuse {
     NoNetwork,
     /// A host that has just booted waits for the others before it reports an outage.
     JustBooted,
-    /// While a group flaps, an outage is reported after a minute.
+    /// While a group flaps, an outage is reported once it has lasted 15 s.
     Flapping,
     /// Two hosts that answer for one address count as DOWN, although each may serve its clients.
     TwoHolders,

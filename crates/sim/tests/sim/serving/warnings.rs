@@ -1,4 +1,4 @@
-//! The search for "every warning that lasts is told once", beside other trouble.
+//! The search for "a warning is told once", if several hosts have it. `table` has each kind of warning.
 
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ impl Story {
 }
 
 #[test]
-fn every_warning_that_lasts_is_told_once() {
+fn a_check_that_fails_on_several_hosts_is_told_once() {
     search(9, Story::of_warnings, Story::warnings_overlap);
 }
 
