@@ -18,7 +18,7 @@ use super::decisions::operator;
 use super::failure::Failure;
 use super::removal::Removal;
 use super::terminal::{confirmed, json, json_line, print, print_text, stderr_color};
-use super::{check, file};
+use super::{check, file, settling};
 
 /// Shows which host has which file, or prints the file of one host.
 pub(super) async fn config(common: &Common, host: Option<&str>) -> Result<u8, Failure> {
@@ -67,7 +67,18 @@ pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<u8, Failu
         let note = "has a secret now, so only root and vipd may read it";
         let _ = writeln!(io::stderr(), "note: {CONFIG_FILE} {note}");
     }
-    apply_text(common, args, &text, None).await
+
+    let client = Client::new(common.socket());
+    let before = client.status().await.ok();
+    let code = apply_text(common, args, &text, None).await?;
+
+    let is_in_force = code == exit::OK && !args.dry_run;
+    if is_in_force && let Some(before) = &before {
+        for warning in settling::wait(&client, before).await {
+            let _ = writeln!(io::stderr(), "warning: {warning}");
+        }
+    }
+    Ok(code)
 }
 
 /// Shows what a file changes, asks for confirmation, and lets all hosts load it. `base` is the hash of

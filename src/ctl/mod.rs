@@ -26,6 +26,7 @@ mod peers;
 mod removal;
 mod replay;
 mod report;
+mod settling;
 mod shutdown;
 mod status;
 mod terminal;

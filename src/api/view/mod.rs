@@ -28,6 +28,7 @@ pub use hooks::{hook, hooks};
 pub use moving::{drained, draining, moved, proxy_start};
 pub use overview::overview;
 pub use status::status;
+pub(crate) use text::clean;
 pub use text::fold;
 
 /// How to format.

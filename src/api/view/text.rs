@@ -215,7 +215,7 @@ fn visible(text: &str) -> usize {
 }
 
 /// Removes control characters, because names and reasons can come from other hosts.
-pub(super) fn clean(text: &str) -> String {
+pub(crate) fn clean(text: &str) -> String {
     text.replace(|c: char| c.is_control(), " ")
 }
 
