@@ -1,6 +1,6 @@
 //! PostgreSQL, as it is packaged: alone, under Patroni, and behind `PgBouncer`.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
@@ -61,30 +61,38 @@ pub fn sql(host: &Host, statement: &str) -> Result<String> {
 /// Starts Patroni on `host` with an empty cluster that accepts every client, and waits until
 /// PostgreSQL answers.
 pub fn start_patroni(host: &Host) -> Result<Proc> {
+    let patroni = start_member(host, Ipv4Addr::LOCALHOST, &[])?;
+    wait_answers(host, PORT)?;
+    Ok(patroni)
+}
+
+/// Starts a member of a Patroni cluster, which is named after `host` and has the address `own`.
+pub fn start_member(host: &Host, own: Ipv4Addr, others: &[Ipv4Addr]) -> Result<Proc> {
+    let partners: Vec<_> = others.iter().map(|other| format!("'{other}:2222'")).collect();
     let home = home(host)?;
     std::fs::create_dir_all(home.join("raft"))
         .map_err(Error::io("make a directory for Patroni"))?;
     chown_to_postgres(host, &home)?;
     let text = format!(
-        "scope: lab\nname: one\n\
-         restapi: {{listen: '0.0.0.0:{PATRONI}', connect_address: '127.0.0.1:{PATRONI}'}}\n\
-         raft: {{data_dir: {dir}/raft, self_addr: '127.0.0.1:2222'}}\n\
+        "scope: lab\nname: {name}\n\
+         restapi: {{listen: '0.0.0.0:{PATRONI}', connect_address: '{own}:{PATRONI}'}}\n\
+         raft: {{data_dir: {dir}/raft, self_addr: '{own}:2222', partner_addrs: [{partners}]}}\n\
          bootstrap:\n  dcs: {{ttl: 20, loop_wait: 1, retry_timeout: 3}}\n  \
-         initdb: [{{encoding: UTF8}}, no-sync]\n  pg_hba: [{rules}]\n\
-         postgresql:\n  listen: 0.0.0.0:{PORT}\n  connect_address: 127.0.0.1:{PORT}\n  \
+         initdb: [{{encoding: UTF8}}, no-sync]\n  pg_hba: [{rules}, host replication all 0.0.0.0/0 trust]\n\
+         postgresql:\n  listen: 0.0.0.0:{PORT}\n  connect_address: {own}:{PORT}\n  \
          data_dir: {dir}/data\n  bin_dir: {BIN}\n  pgpass: {dir}/pgpass\n  \
          authentication: {{superuser: {{username: postgres, password: x}}, \
          replication: {{username: replicator, password: x}}}}\n  \
          parameters: {{unix_socket_directories: {dir}, fsync: 'off'}}\n",
+        name = host.name(),
+        partners = partners.join(", "),
         dir = home.display(),
         rules = RULES.trim_end(),
     );
     let config = home.join("patroni.yml");
     write(&config, &text)?;
     let config = config.to_string_lossy().into_owned();
-    let patroni = host.spawn("patroni", &as_postgres(&["/usr/bin/patroni", &config]))?;
-    wait_answers(host, PORT)?;
-    Ok(patroni)
+    host.spawn("patroni", &as_postgres(&["/usr/bin/patroni", &config]))
 }
 
 /// Starts `PgBouncer` on `host`, in front of the PostgreSQL of the same host.

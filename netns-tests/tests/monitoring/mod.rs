@@ -4,6 +4,7 @@ mod alerts;
 mod history;
 mod hooks;
 mod metrics;
+mod primary;
 mod status_page;
 mod versions;
 mod webhook;

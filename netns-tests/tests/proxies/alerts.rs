@@ -126,6 +126,44 @@ fn a_closed_port_warns_on_a_backup_and_moves_the_address_from_the_holder() -> Re
 }
 
 #[test]
+fn apply_names_a_new_check_that_fails_and_that_is_no_outage() -> Result {
+    let site = Site::with_options("alert-typo", 2, SETUP, ALERTS)?;
+    let (first, changes) = (&site.machines[0], site.changes());
+    let apply = |port: u16| {
+        first.sh(&format!(
+            "cd /root; [ -e old ] || cp /etc/vipd/vipd.toml old; cp old new
+             printf '[[check]]\\nname = \"app\"\\ntcp = \"127.0.0.1:{port}\"\\n' >>new
+             vipctl apply --yes new 2>&1"
+        ))
+    };
+
+    for typo in [8000, 800, 88] {
+        assert!(apply(typo).contains("check app fails on hap1 and hap2"));
+        for status in [site.status(0), site.status(1)] {
+            assert!(status.starts_with("WARNING") && status.contains("new check app"), "{status}");
+        }
+        site.connect()?;
+    }
+    assert_eq!(site.changes(), changes);
+
+    assert!(!apply(80).contains("fails"));
+    site.wait_for_status("Safe if 1 more")?;
+    for machine in &site.machines {
+        assert!(!machine.sh("cat /root/posts").contains("DOWN"));
+    }
+
+    // Now it has passed, so it shows an outage.
+    for host in 0..2 {
+        site.nft(
+            host,
+            "table inet local { chain input { type filter hook input priority 0; \
+                        iif lo tcp dport 80 reject with tcp reset; }; }",
+        )?;
+    }
+    site.wait_for_posts("DOWN").map(drop)
+}
+
+#[test]
 fn a_broken_disk_and_a_missing_default_route_show_on_every_host() -> Result {
     let site = Site::with_options("alert-faults", 2, SETUP, "")?;
     assert!(site.machines[0].sh("vipctl doctor || true").contains("sends no alerts"));
