@@ -3,8 +3,9 @@
 //! All hosts get the same file, with plain VRRP, so that they work together with those that still run
 //! keepalived. `sources` converts the files, and `record` passes them on to the other hosts. `plan`
 //! shows the steps, `install` and `units` carry them out, and `ready` judges the result. `finish` ends
-//! or undoes the migration. The command keeps no state of its own, so it can be repeated at any step.
+//! the migration, and `undo` goes back. The command keeps no state of its own, so it can be repeated at any step.
 
+mod change;
 mod finish;
 mod install;
 mod plan;
@@ -13,6 +14,7 @@ mod ready;
 mod record;
 mod sources;
 mod ties;
+mod undo;
 mod units;
 mod verdicts;
 
@@ -62,7 +64,7 @@ pub(super) async fn migrate(common: &Common, args: &MigrateArgs) -> Result<u8, F
     } else if args.finish {
         finish::finish(common, args).await
     } else if args.undo {
-        finish::undo(common, args).await
+        undo::undo(common, args).await
     } else {
         replace_keepalived(common, args).await
     }
