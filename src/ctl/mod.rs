@@ -18,6 +18,7 @@ mod hook;
 mod import;
 mod init;
 mod keygen;
+mod left_out;
 mod mail;
 mod migrate;
 mod moving;

@@ -35,7 +35,7 @@ use super::files::apply_text;
 use super::keygen::give_to_daemon;
 use super::terminal::{json, print, print_text};
 use super::unfinished_join::{self, Attempt};
-use super::{doctor, file, firewall};
+use super::{doctor, file, firewall, left_out};
 use jiff::Timestamp;
 
 use zeroize::Zeroizing;
@@ -62,16 +62,22 @@ pub(super) async fn node(common: &Common, command: &NodeCommand) -> Result<u8, F
         }
     };
     let invitation = Client::new(common.socket()).invite(&edit, operator().as_deref()).await?;
+    let future = file_after(&edit);
+    let lacks = future.as_ref().map(|config| left_out::warning(config, &invitation.name));
+    let lacks = lacks.unwrap_or_default();
+
     let text = if common.json {
+        // A closed stderr is no reason to withhold the token.
+        let _ = io::stderr().write_all(lacks.as_bytes());
         json(&Invite::new(invitation, Timestamp::now()))
     } else {
         let costs = invitation.costs.iter().map(|cost| format!("\nWhen it joins, {cost}.\n"));
         let costs = costs.collect::<Vec<_>>().concat();
         let prepare =
             if image::is_inside() { "start the container" } else { "install the package vipd" };
-        let rules = rules_after(&edit, &invitation.name).await.unwrap_or_default();
+        let rules = rules_after(future.as_ref(), &invitation.name).await.unwrap_or_default();
         format!(
-            "{rules}On {}, {prepare}. Then run `vipctl join` there as root, within 10 \
+            "{lacks}{rules}On {}, {prepare}. Then run `vipctl join` there as root, within 10 \
              minutes. It asks for this token:\n\n  {}\n\nIt fetches the configuration and the \
              keys, starts vipd, and adds the host to the cluster. The token works once.\n{costs}",
             invitation.name, invitation.token
@@ -87,21 +93,26 @@ fn is_about_absence(cost: &str, joining: &str) -> bool {
     })
 }
 
-/// What the firewalls of this host and of the `new` one need once that has joined.
-async fn rules_after(edit: &Edit, new: &str) -> Option<String> {
+/// The installed file once the new host has joined.
+fn file_after(edit: &Edit) -> Option<config::Config> {
     let text = file(CONFIG_FILE.as_ref()).ok()?.1;
-    let (mut config, _) = config::parse(&text).ok()?;
-    if !edit.is_listed_in(&config) {
-        (config, _) = config::parse(&edit.apply(&text).ok()?).ok()?;
+    let (config, _) = config::parse(&text).ok()?;
+    if edit.is_listed_in(&config) {
+        return Some(config);
     }
+    Some(config::parse(&edit.apply(&text).ok()?).ok()?.0)
+}
 
-    let advice = firewall::advice(&config, &host_name().ok()?).await;
+/// What the firewalls of this host and of the `new` one need with that file.
+async fn rules_after(future: Option<&config::Config>, new: &str) -> Option<String> {
+    let config = future?;
+    let advice = firewall::advice(config, &host_name().ok()?).await;
     if advice.is_empty() {
         return None;
     }
 
     let others = "Every other host of the cluster needs the rules for the new address, too.\n\n";
-    Some(advice + others + &firewall::advice_for_new_host(&config, new).await)
+    Some(advice + others + &firewall::advice_for_new_host(config, new).await)
 }
 
 /// Asks for the token. It is no argument, because every user can see those.
@@ -173,11 +184,16 @@ pub(super) async fn join(common: &Common, yes: bool) -> Result<u8, Failure> {
     let report = joined?;
     unfinished_join::forget();
 
-    let failed = report.has_failed();
+    let (failed, lacks) = (report.has_failed(), left_out::warning(&config, &token.name));
     if common.json {
+        // A closed stderr must not fail a join that has happened.
+        let _ = io::stderr().write_all(lacks.as_bytes());
         print(json(&Apply::new(report, Timestamp::now())).as_bytes())?;
     } else {
         print_text(common, &view::taken(&report, &super::terminal::view(common, true)))?;
+        if !lacks.is_empty() {
+            print_text(common, &format!("\n{}\n", lacks.trim_end()))?;
+        }
         print_text(common, &super::init::last_steps(&config, &token.name))?;
     }
     Ok(if failed { exit::FAILED } else { exit::OK })

@@ -20,7 +20,7 @@ use super::shared::Shared;
 
 const INTERVAL: Duration = Duration::from_secs(20);
 
-/// What is known about the proxies. The hooks keep their own results.
+/// What is known about the proxies and the file. The hooks keep their own results.
 #[derive(Default)]
 pub(crate) struct Readiness(Mutex<Vec<Condition>>);
 
@@ -33,11 +33,15 @@ impl Readiness {
     pub(crate) async fn watch(&self, shared: &Shared) {
         let mut in_force = shared.in_force.subscribe();
         loop {
-            let config = Arc::new(in_force.borrow_and_update().config.on_host(&shared.node));
+            let whole = Arc::clone(&in_force.borrow_and_update().config);
+            let config = Arc::new(whole.on_host(&shared.node));
             let repeat = async {
                 prepare_users(&config, true);
                 loop {
-                    self.test_proxies(&config).await;
+                    let mut found = test_proxies(&config).await;
+                    found.extend(missing_hook(&whole, &shared.node));
+                    self.store(found);
+
                     clock::next_period(INTERVAL).await;
                     prepare_users(&config, false);
                     shared.events.hooks.check_scripts(&config).await;
@@ -50,23 +54,32 @@ impl Readiness {
         }
     }
 
-    async fn test_proxies(&self, config: &Config) {
-        let mut found = Vec::new();
-        for group in &config.groups {
-            if let Some(proxy) = group.proxy.as_ref().filter(|proxy| proxy.run == Run::Active) {
-                let only = std::slice::from_ref(&group.name);
-                found.extend(
-                    obstacle(&proxy.what).await.map(|condition| condition.for_groups(only)),
-                );
-            }
-        }
-
+    fn store(&self, mut found: Vec<Condition>) {
         let mut known = lock(&self.0);
         for new in &mut found {
             new.since = known.iter().find(|old| old.text == new.text).unwrap_or(new).since;
         }
         *known = found;
     }
+}
+
+async fn test_proxies(config: &Config) -> Vec<Condition> {
+    let mut found = Vec::new();
+    for group in &config.groups {
+        if let Some(proxy) = group.proxy.as_ref().filter(|proxy| proxy.run == Run::Active) {
+            let only = std::slice::from_ref(&group.name);
+            found.extend(obstacle(&proxy.what).await.map(|condition| condition.for_groups(only)));
+        }
+    }
+    found
+}
+
+/// A warning if only this node lacks a hook for `active`. `config` is the whole file.
+fn missing_hook(config: &Config, node: &str) -> Option<Condition> {
+    let groups = config.groups_without_start_hook(config.find_node(node)?);
+    let names: Vec<_> = groups.iter().map(|group| group.name.clone()).collect();
+    let condition = || Condition::new(clock::now(), message::Host::NoStartHook { node });
+    (!names.is_empty()).then(|| condition().for_groups(&names))
 }
 
 /// Keeps the users of all scripts known, also in root's process for them.

@@ -27,6 +27,23 @@ impl Config {
     pub fn on_host(&self, hostname: &str) -> Self {
         self.find_node(hostname).map_or_else(|| self.clone(), |me| self.on_node(me))
     }
+
+    /// The groups for which every other node has a script that may start the service, but the node with
+    /// the index `me` has none. In a pair, that is no sign of a mistake.
+    pub fn groups_without_start_hook(&self, me: usize) -> Vec<&Group> {
+        let has_hook = |node: &Node, group: &Group| {
+            let mut hooks = self.hooks.iter().filter(|hook| hook.may_start_service());
+            hooks.any(|hook| hook.is_about(&group.name) && node.is_among(&hook.nodes))
+        };
+        let lacks_it_alone = |group: &&Group| {
+            self.nodes.iter().enumerate().all(|(ix, node)| has_hook(node, group) == (ix != me))
+        };
+
+        if self.nodes.len() < 3 {
+            return Vec::new();
+        }
+        self.groups.iter().filter(lacks_it_alone).collect()
+    }
 }
 
 impl Group {

@@ -28,6 +28,7 @@ pub enum Host<'a> {
     ClockJumped { seconds: i64 },
     NotEnabled { unit: &'a str },
     CannotStart { what: &'a str, why: &'a str, step: &'a str },
+    NoStartHook { node: &'a str },
 }
 
 impl From<Host<'_>> for Words {
@@ -97,6 +98,15 @@ impl From<Host<'_>> for Words {
                 format!("vipd cannot start {what}: {why}"),
                 WITHOUT_SERVICE,
                 step,
+            ),
+            Host::NoStartHook { node } => warn(
+                Name::WouldNotServe,
+                "this host has no hook for `active`, while every other node has one",
+                WITHOUT_SERVICE,
+                format!(
+                    "Write one with `nodes = [\"{node}\"]`, and run `vipctl apply`. If it needs none, let \
+                     that hook run `/bin/true`"
+                ),
             ),
         }
     }
