@@ -118,7 +118,8 @@ pub struct MigrateArgs {
     /// Only show what would happen
     #[arg(long, conflicts_with = "yes")]
     pub dry_run: bool,
-    /// Go on although settings are not converted, a peer is not named, a check fails, or a port is lost
+    /// Go on although settings are not converted, a peer is not named, a check fails, or a port is lost.
+    /// With --undo: go back although two hosts or none may then serve
     #[arg(long)]
     pub force: bool,
     /// Print keepalived's files for the first host, which runs this by ssh

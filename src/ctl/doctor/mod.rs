@@ -6,6 +6,7 @@ mod drain;
 mod host;
 mod lease;
 mod network;
+pub(super) mod new_checks;
 mod pair;
 pub(super) mod proposals;
 pub(super) mod proxy_check;

@@ -1,12 +1,10 @@
 //! Finds services that no check tests, or that differ between the holder and a backup.
 
-use std::fmt::Write as _;
-
 use vipd_formats::config::{Check, Config, Effect, Group, On, Probe, Proxy, Run};
 use vipd_formats::types::Family;
 use vipd_linux::net::sockdiag;
-use vipd_linux::process::root::list::List;
 
+use super::new_checks::NewChecks;
 use super::proposals::{Proposal, propose};
 use super::proxy_files::ProxyFiles;
 use super::service::Service;
@@ -20,8 +18,8 @@ pub(crate) const ADVICE: &str = "\
 web-server = \"127.0.0.1:80\"";
 
 /// A `proxy` or a check would work against scripts that start and stop the service.
-const BESIDE_SCRIPTS: &str = "see \"After the migration\" in migrate.md, because the lines to add depend \
-                              on whether your notify scripts start or stop the service";
+const BESIDE_SCRIPTS: &str = "run `vipctl migrate --finish`, which prints the lines to add, and the notify \
+                              scripts that they replace";
 
 fn has_notify_script(config: &Config, group: &Group) -> bool {
     let mut hooks = config.hooks.iter().filter(|hook| hook.is_about(&group.name));
@@ -52,15 +50,17 @@ pub async fn untested_proxy(config: &Config) -> Option<Diagnosis> {
     if groups.is_empty() {
         (groups, tests) = (config.proxies_tested_by_tcp().collect(), "only `tcp` checks test");
     }
-    let group = groups.first()?;
-    let mut checks = checks_of(group).await?;
-    if config.groups.len() > 1 {
-        for check in &mut checks {
-            let _ = write!(check, "\ngroups = [\"{}\"]", group.name);
-        }
+    if groups.is_empty() {
+        return None;
     }
 
-    let lines = checks.join("\n");
+    let mut checks = NewChecks::for_file(config);
+    for group in &groups {
+        checks.add(group, checks_of(group).await);
+    }
+    let tables = checks.tables();
+    let lines = if tables.is_empty() { ADVICE.to_owned() } else { tables.join("\n") };
+
     let names: Vec<_> = groups.iter().map(|group| group.name.as_str()).collect();
     let text = format!(
         "{tests} the proxy of {}: if it hangs, its host keeps the address, and clients get no answer",
@@ -129,52 +129,20 @@ fn single_addresses(config: &Config, group: &Group, service: &Service) -> Option
     Some(Diagnosis::new("proxy", Verdict::Warning, text).fix(fix))
 }
 
-/// The lines that let vipd watch a proxy that runs here, for the first group that has none.
-pub(crate) async fn unmanaged_proxy(config: &Config) -> Option<String> {
-    let group = config.groups.iter().find(|group| group.proxy.is_none())?;
-    let address = group.addresses.first()?.ip;
-
-    for unit in List::with_packaged().units() {
-        let service = Service::named(unit).await;
-        if !service.is_running || !service.has_clients(address) {
-            continue;
-        }
-
-        let lack = format!(
-            "vipd does not restart {unit}, and only your own checks would notice that it hangs"
-        );
-        if has_notify_script(config, group) {
-            return Some(format!("{lack}. To change that, {BESIDE_SCRIPTS}.\n"));
-        }
-
-        let mut text = format!(
-            "{lack}. Changing that cuts the connections once. If it serves the group {0}, add \
-             `proxy = {{ unit = \"{unit}\" }}` to that group",
-            group.name
-        );
-        let checks = propose(&service, address).await;
-        text += if checks.is_empty() { ".\n" } else { ", and these lines to the file:\n" };
-        for check in checks {
-            let _ = writeln!(text, "\n[[check]]\n{}\ngroups = [\"{}\"]", check.keys, group.name);
-        }
-        return Some(text);
-    }
-    None
-}
-
-/// The lines of each check that `vipctl init` would write for the proxy of `group`.
-async fn checks_of(group: &Group) -> Option<Vec<String>> {
-    let proxy = group.proxy.as_ref()?;
-    let proposals = if let Some(unit) = proxy.unit() {
-        propose(&Service::named(unit).await, group.addresses.first()?.ip).await
+/// The checks for a hang that `vipctl init` would write for the proxy of `group`.
+async fn checks_of(group: &Group) -> Vec<Proposal> {
+    let (Some(proxy), Some(address)) = (&group.proxy, group.addresses.first()) else {
+        return Vec::new();
+    };
+    let mut proposals = if let Some(unit) = proxy.unit() {
+        propose(&Service::named(unit).await, address.ip).await
     } else {
         let socket = ProxyFiles::of_haproxy(proxy.config.as_slice()).socket;
         socket.iter().map(|path| Proposal::haproxy(path)).collect()
     };
 
-    let useful = proposals.iter().filter(|check| !matches!(check.probe, Probe::Tcp(_)));
-    let lines: Vec<_> = useful.map(|check| format!("[[check]]\n{}", check.keys)).collect();
-    Some(if lines.is_empty() { vec![ADVICE.to_owned()] } else { lines })
+    proposals.retain(|check| !matches!(check.probe, Probe::Tcp(_)));
+    proposals
 }
 
 /// A warning if the proxy has given up the `test-port` of a check.

@@ -4,7 +4,7 @@ mod alerts;
 mod network;
 pub(super) mod own;
 mod steps;
-mod watch;
+pub(super) mod watch;
 
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal as _, Write as _};
@@ -56,9 +56,8 @@ const FAST: Times = Times {
 # An interval of \"1s\" rides out a pause of 2 s, and replaces a dead holder after about 3 s.",
 };
 
-const GRACEFUL: &str = "\
-# After a reboot or another planned move, open connections have this long to finish on the old host.
-graceful = \"30s\"\n";
+const GRACEFUL_COMMENT: &str = "# After a reboot or another planned move, open connections have this long to finish on the old host.";
+pub(super) const GRACEFUL: &str = "graceful = \"30s\"";
 
 /// The hosts of a new file, as seen from this one.
 struct Hosts<'a> {
@@ -279,7 +278,7 @@ fn with_graceful_if_safe(start: &str, rest: &str) -> String {
     let plain = format!("{start}{rest}");
     let is_safe = config::parse(&plain)
         .is_ok_and(|(config, _)| config.groups.iter().all(|group| config.should_drain(group)));
-    if is_safe { format!("{start}{GRACEFUL}{rest}") } else { plain }
+    if is_safe { format!("{start}{GRACEFUL_COMMENT}\n{GRACEFUL}\n{rest}") } else { plain }
 }
 
 /// Writes the configuration, and the key, which only vipd may read.

@@ -17,7 +17,7 @@ pub(in crate::ctl) struct Own {
 
 impl Own {
     /// Whether another address is in its network.
-    pub(super) fn has(&self, other: IpAddr) -> bool {
+    pub(in crate::ctl) fn has(&self, other: IpAddr) -> bool {
         Net::of(self.ip, self.prefix).contains(other)
     }
 }

@@ -74,10 +74,7 @@ pub(super) async fn find(
         }
         None => {}
     }
-    let mut found = join_all(List::with_packaged().units().map(Service::named)).await;
-    found.retain(|service| service.is_installed);
-    found.sort_by(|a, b| a.unit.cmp(&b.unit));
-    found.dedup_by(|a, b| a.unit == b.unit);
+    let found = installed().await;
     let has_patroni = !listeners_of_patroni().is_empty();
     let state = |service: &Service| if service.is_running { "runs" } else { "does not run" };
     let mut names: Vec<_> = found.iter().map(|s| format!("{} ({})", s.unit, state(s))).collect();
@@ -89,7 +86,7 @@ pub(super) async fn find(
     };
     let choice =
         format!("This host has {list}. To choose what is watched, {AGAIN} with `--proxy NAME`.");
-    let mut watch = match candidates(&found, address).as_slice() {
+    let mut watch = match candidates(found.iter(), address).as_slice() {
         // HAProxy leads clients to the primary on any host; PgBouncer only to its own server.
         [one] if !has_patroni || (one.is_haproxy() && one.has_clients(address)) => {
             proxy(one, address).await
@@ -118,8 +115,20 @@ pub(super) fn note_on_roles(config: &Config) -> &'static str {
     }
 }
 
+/// The services of this host that vipd may manage.
+pub(in crate::ctl) async fn installed() -> Vec<Service> {
+    let mut found = join_all(List::with_packaged().units().map(Service::named)).await;
+    found.retain(|service| service.is_installed);
+    found.sort_by(|a, b| a.unit.cmp(&b.unit));
+    found.dedup_by(|a, b| a.unit == b.unit);
+    found
+}
+
 /// The services that clients could mean.
-fn candidates(all: &[Service], address: IpAddr) -> Vec<&Service> {
+pub(in crate::ctl) fn candidates<'a>(
+    all: impl Iterator<Item = &'a Service> + Clone,
+    address: IpAddr,
+) -> Vec<&'a Service> {
     // Among equals, HAProxy stands in front of the others.
     let merit = |service: &Service| {
         let has_web_port = service.addresses(address).iter().any(is_web_port);
@@ -127,14 +136,13 @@ fn candidates(all: &[Service], address: IpAddr) -> Vec<&Service> {
     };
     let is_usable = |s: &&Service| s.has_clients(address) || s.is_running || s.is_haproxy();
 
-    let best = all.iter().filter(is_usable).map(merit).max();
-    all.iter().filter(|service| Some(merit(service)) == best).collect()
+    let best = all.clone().filter(is_usable).map(merit).max();
+    all.filter(|service| Some(merit(service)) == best).collect()
 }
 
-/// Lets vipd manage and check a unit.
-async fn proxy(service: &Service, address: IpAddr) -> Watch {
-    let (unit, mut watch) = (&service.unit, Watch::default());
-
+/// The line of a group that lets vipd manage a unit.
+pub(in crate::ctl) fn proxy_line(service: &Service, address: IpAddr) -> String {
+    let unit = &service.unit;
     let mut keys = format!("unit = {unit:?}");
     if let Some(file) = service.files.main.as_ref().and_then(|path| path.to_str())
         && (unit != "haproxy.service" || file != HAPROXY_FILE)
@@ -143,6 +151,15 @@ async fn proxy(service: &Service, address: IpAddr) -> Watch {
     }
     if service.needs(address) {
         keys += ", run = \"active\"";
+    }
+    format!("proxy = {{ {keys} }}")
+}
+
+/// Lets vipd manage and check a unit.
+async fn proxy(service: &Service, address: IpAddr) -> Watch {
+    let (unit, mut watch) = (&service.unit, Watch::default());
+
+    if service.needs(address) {
         watch.say(&format!(
             "vipd watches {unit}. It cannot start without {address}, so vipd runs it only on the \
              holder. On every host, run:\n  systemctl disable {unit}"
@@ -150,7 +167,7 @@ async fn proxy(service: &Service, address: IpAddr) -> Watch {
     } else {
         watch.say(&format!("vipd watches {unit}, and keeps it running on every host."));
     }
-    watch.lines = format!("proxy = {{ {keys} }}\n");
+    watch.lines = proxy_line(service, address) + "\n";
 
     let checks = propose(service, address).await;
     for check in &checks {
@@ -200,7 +217,11 @@ async fn proxy(service: &Service, address: IpAddr) -> Watch {
 }
 
 /// What the checks cannot see, and how to change that.
-fn blind_spots(service: &Service, address: IpAddr, checks: &[Proposal]) -> Vec<String> {
+pub(in crate::ctl) fn blind_spots(
+    service: &Service,
+    address: IpAddr,
+    checks: &[Proposal],
+) -> Vec<String> {
     let (unit, mut found) = (&service.unit, Vec::new());
     let needs_clients = |check: &Proposal| matches!(&check.probe, Probe::Progress(what) if what.test_port.is_none());
 

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use vipd_core::commands::rollout::file;
+use vipd_core::commands::rollout::report::FileState;
 use vipd_core::monitoring::status::Status;
 use vipd_formats::config;
 use vipd_linux::system::clock;
@@ -16,9 +18,34 @@ use crate::ctl::files::apply_text;
 const LIMIT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(100);
 
-pub(super) async fn apply(common: &Common, args: &MigrateArgs, text: &str) -> Result<u8, Failure> {
-    let (file, yes, dry_run) = (CONFIG_FILE.into(), args.yes, args.dry_run);
-    apply_text(common, &ApplyArgs { file, yes, overwrite: false, dry_run }, text, None).await
+/// Refuses an installed file that is not the one in force. The commands start from that file, so they
+/// would pass somebody's draft on to all hosts.
+pub(super) async fn refuse_draft(client: &Client) -> Result<(), Failure> {
+    // If vipd cannot tell, `apply` still refuses a text that was made from another file.
+    let (Ok(status), Ok(hosts)) = (client.status().await, client.files().await) else {
+        return Ok(());
+    };
+    let own = hosts.iter().find(|host| host.name == status.node);
+    if own.is_none_or(|host| host.state != FileState::Edited) {
+        return Ok(());
+    }
+
+    Err(Failure::Other(format!(
+        "{CONFIG_FILE} has an edit that vipd has not loaded, which `vipctl config` shows. Nothing was \
+         changed. Load it with `vipctl apply {CONFIG_FILE}`, or take it out. Then repeat this command"
+    )))
+}
+
+/// Lets all hosts load `changed`, if `installed` is the file in force.
+pub(super) async fn apply(
+    common: &Common,
+    args: &MigrateArgs,
+    installed: &str,
+    changed: &str,
+) -> Result<u8, Failure> {
+    let (yes, dry_run) = (args.yes, args.dry_run);
+    let args = ApplyArgs { file: CONFIG_FILE.into(), yes, overwrite: false, dry_run };
+    apply_text(common, &args, changed, file::hash(installed)).await
 }
 
 pub(super) async fn wait_for(

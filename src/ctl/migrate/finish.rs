@@ -8,11 +8,10 @@ use vipd_import::{LeaseAdvice, NO_LEASE_COMMENT};
 use crate::api::client::Client;
 use crate::cli::tools::MigrateArgs;
 use crate::cli::{CONFIG_FILE, Common, exit};
-use crate::ctl::doctor::proxy_check;
 use crate::ctl::failure::Failure;
 
-use super::change::{apply, wait_for};
-use super::{plan, say};
+use super::change::{apply, refuse_draft, wait_for};
+use super::{plan, rest, say};
 
 const WITH_LEASE: &str =
     "The migration is complete: a host now serves only with the votes of a majority.\n";
@@ -23,6 +22,7 @@ const AS_PAIR: &str = "The migration is complete: both hosts run vipd, and follo
 pub(super) async fn finish(common: &Common, args: &MigrateArgs) -> Result<u8, Failure> {
     let client = Client::new(common.socket());
     client.status().await?;
+    refuse_draft(&client).await?;
     let (config, text) = plan::installed().ok_or_else(|| {
         Failure::Other(format!("{CONFIG_FILE} is missing or has mistakes. Run `vipctl check`"))
     })?;
@@ -47,8 +47,7 @@ pub(super) async fn finish(common: &Common, args: &MigrateArgs) -> Result<u8, Fa
     }
 
     report_routers(common, &config);
-    recommend_graceful(common, &config);
-    recommend_watching(common, &config).await;
+    say(common, &rest::advice(&config).await);
     Ok(exit::OK)
 }
 
@@ -72,7 +71,7 @@ async fn allow_lease(
         say(common, &format!("{}.\n\n", advice.describe()));
     }
     let yes = args.yes || (is_pair && !args.dry_run);
-    apply(common, &MigrateArgs { yes, ..args.clone() }, &changed).await.map_err(|why| {
+    apply(common, &MigrateArgs { yes, ..args.clone() }, text, &changed).await.map_err(|why| {
         Failure::Other(format!(
             "{why}\nTo make this change by hand, remove `safety = \"vrrp\"` from the groups, write \
              `lease = \"{}\"` under [cluster], and reload each host",
@@ -123,29 +122,6 @@ async fn wait_for_pair(client: &Client, config: &Config) -> Result<(), Failure> 
     let missing =
         format!("the hosts exchange no heartbeats. Let UDP port {} pass between them", config.port);
     wait_for(client, is_paired, &missing).await
-}
-
-/// Shows the lines with which `vipctl init` would watch the proxy.
-async fn recommend_watching(common: &Common, config: &Config) {
-    if let Some(advice) = proxy_check::unmanaged_proxy(config).await {
-        say(common, &advice);
-    }
-}
-
-fn recommend_graceful(common: &Common, config: &Config) {
-    for group in config.groups.iter().filter(|group| group.graceful.is_zero()) {
-        let advice = match config.why_not_recommend_drain(group) {
-            None => "To let them finish, add `graceful = \"30s\"` to it with `vipctl apply`, unless its \
-                     clients open a second connection, as in FTP"
-                .into(),
-            Some(why) => format!("The key `graceful` does not suit it: {why}"),
-        };
-        let name = &group.name;
-        say(
-            common,
-            &format!("A reboot still cuts the connections of the group {name}. {advice}.\n"),
-        );
-    }
 }
 
 fn report_routers(common: &Common, config: &Config) {

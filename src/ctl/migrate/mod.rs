@@ -3,15 +3,21 @@
 //! All hosts get the same file, with plain VRRP, so that they work together with those that still run
 //! keepalived. `sources` converts the files, and `record` passes them on to the other hosts. `plan`
 //! shows the steps, `install` and `units` carry them out, and `ready` judges the result. `finish` ends
-//! the migration, and `undo` goes back. The command keeps no state of its own, so it can be repeated at any step.
+//! the migration, and `rest` says what is left to do. `undo` goes back, unless `obstacles` finds a reason
+//! against it, and `outcome` judges that. The command keeps no state of its own, so it can be repeated at
+//! any step.
 
 mod change;
+mod commands;
 mod finish;
 mod install;
+mod obstacles;
+mod outcome;
 mod plan;
 mod ports;
 mod ready;
 mod record;
+mod rest;
 mod sources;
 mod ties;
 mod undo;

@@ -23,7 +23,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// A port that has answered.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Answering {
-    at: SocketAddr,
+    pub(super) at: SocketAddr,
     /// Whether this host had the address.
     was_here: bool,
 }

@@ -22,15 +22,15 @@ use super::units::{State, Unit, VIPD};
 use super::verdicts::Verdicts;
 
 /// The pause between two looks. A switch may limit ARP.
-const PAUSE: Duration = Duration::from_millis(250);
+pub(super) const PAUSE: Duration = Duration::from_millis(250);
 /// How long a machine may take to answer for an address.
-const ANSWER_TIME: Duration = Duration::from_millis(500);
+pub(super) const ANSWER_TIME: Duration = Duration::from_millis(500);
 /// The first address of so many groups is asked for.
-const MOST_ASKED: usize = 8;
+pub(super) const MOST_ASKED: usize = 8;
 /// The time for vipd to start, besides the delays in its configuration.
-const START_TIME: Duration = Duration::from_secs(30);
+pub(super) const START_TIME: Duration = Duration::from_secs(30);
 /// Two holders for longer than this are no handover.
-const LONGEST_OVERLAP: Duration = Duration::from_secs(3);
+pub(super) const LONGEST_OVERLAP: Duration = Duration::from_secs(3);
 
 /// What has worked before the switch.
 #[derive(Debug, Default)]
@@ -46,13 +46,13 @@ pub(super) struct Before {
     pub(super) failing: Vec<(Check, ProbeError)>,
 }
 
-async fn answers(ip: IpAddr) -> bool {
+pub(super) async fn answers(ip: IpAddr) -> bool {
     is_here(ip) || owner(ip, &[], ANSWER_TIME).await.is_some()
 }
 
 impl Before {
     /// Asks for the addresses.
-    pub(super) async fn of_addresses(config: &Config) -> Self {
+    async fn of_addresses(config: &Config) -> Self {
         let mut before = Self::default();
         for group in config.groups.iter().take(MOST_ASKED) {
             let Some(first) = group.addresses.iter().find(|address| !address.derived) else {
@@ -149,7 +149,7 @@ impl Before {
 }
 
 /// How long a backup listens before it takes over, at most.
-fn takeover_time(config: &Config) -> Duration {
+pub(super) fn takeover_time(config: &Config) -> Duration {
     let longest = config.groups.iter().map(|group| group.interval.duration()).max();
     3 * longest.unwrap_or_default() + Duration::from_secs(1).max(longest.unwrap_or_default())
 }

@@ -7,13 +7,13 @@ use vipd_formats::config::{self, Config, edit};
 
 use crate::api::client::Client;
 use crate::cli::tools::MigrateArgs;
-use crate::cli::{Common, exit};
+use crate::cli::{self, Common, exit};
 use crate::ctl::failure::Failure;
-use crate::ctl::peers::{Peers, Port};
 use crate::setup::options::SUCCESSOR_FILE;
 
-use super::change::{apply, wait_for};
-use super::ready::{Before, wait_for_keepalived};
+use super::change::{apply, refuse_draft, wait_for};
+use super::obstacles::Files;
+use super::outcome::{Expected, Fault};
 use super::record::{self, Record};
 use super::units::{self, State, Units};
 use super::{confirm, ignore_signals, plan, say};
@@ -32,14 +32,15 @@ pub(super) async fn undo(common: &Common, args: &MigrateArgs) -> Result<u8, Fail
             record::PATH
         )));
     };
-    let installed = plan::installed();
+
+    let is_running = units.vipd.state == State::Running;
+    let installed = if is_running { file_in_force(common, args).await? } else { plan::installed() };
     let config = installed.as_ref().map_or(&converted, |(config, _)| config);
     if !args.force {
-        check_undo(&converted, config, &units)?;
-        check_ipv6(&converted).await?;
+        refuse_obstacles(&converted, config, is_running).await?;
     }
-    let leased =
-        installed.as_ref().filter(|(c, _)| c.needs_lease() && units.vipd.state == State::Running);
+
+    let leased = installed.as_ref().filter(|(config, _)| is_running && config.needs_lease());
     if leased.is_some() {
         say(
             common,
@@ -60,22 +61,25 @@ pub(super) async fn undo(common: &Common, args: &MigrateArgs) -> Result<u8, Fail
     if let Some((_, text)) = leased {
         end_lease(common, args, text).await?;
     }
-    let before = Before::of_addresses(config).await;
+
+    let expected = Expected::now(&converted, config).await;
     switch_without_alarm(common).await.map_err(|why| {
         Failure::Other(format!(
             "keepalived does not run again: {why}\nRepair that, and repeat this command"
         ))
     })?;
-    if let Some(ip) = wait_for_keepalived(config, &before).await {
-        let text = format!(
-            "keepalived runs, but no host answers for {ip}. See `journalctl -u keepalived`"
-        );
-        return Err(Failure::Other(text));
+    match expected.wait(&converted).await {
+        Ok(()) => say(
+            common,
+            "This host runs keepalived again. It works together with the hosts that still run vipd.\n",
+        ),
+        // The other hosts follow, which may be all that is missing.
+        Err(fault) if args.force && !matches!(fault, Fault::Stopped | Fault::Unanswered(_)) => {
+            say(common, &format!("warning: {}.\n", fault.describe()));
+        }
+        Err(fault) => return Err(Failure::Other(fault.describe())),
     }
-    say(
-        common,
-        "This host runs keepalived again. It works together with the hosts that still run vipd.\n",
-    );
+
     for witness in &config.witnesses {
         let text = format!(
             "keepalived does not use the witness {}. Unless it votes in another cluster, run `systemctl \
@@ -85,6 +89,47 @@ pub(super) async fn undo(common: &Common, args: &MigrateArgs) -> Result<u8, Fail
         say(common, &text);
     }
     Ok(exit::OK)
+}
+
+/// The installed file, unless it is a draft. `--force` does without it if there is no lease to end.
+async fn file_in_force(
+    common: &Common,
+    args: &MigrateArgs,
+) -> Result<Option<(Config, String)>, Failure> {
+    let client = Client::new(common.socket());
+    let Err(refusal) = refuse_draft(&client).await else { return Ok(plan::installed()) };
+    if !args.force {
+        return Err(refusal);
+    }
+
+    if has_no_lease(&client.status().await?) {
+        return Ok(None);
+    }
+    Err(Failure::Other(format!(
+        "{refusal}. Or stop vipd on all hosts, which ends the lease, and then repeat it on each with --force"
+    )))
+}
+
+async fn refuse_obstacles(
+    converted: &Config,
+    installed: &Config,
+    is_running: bool,
+) -> Result<(), Failure> {
+    let host = &cli::host_name().unwrap_or_default();
+    let found = Files { converted, installed, host }.obstacles(is_running).await;
+    if found.is_empty() {
+        return Ok(());
+    }
+
+    Err(Failure::Other(format!(
+        "this host cannot go back to keepalived yet, so nothing was changed.\n  - {}.\nIn an emergency, \
+         --force goes back anyway",
+        found.join(".\n  - ")
+    )))
+}
+
+fn has_no_lease(status: &Status) -> bool {
+    status.groups.iter().all(|group| group.lease.is_none())
 }
 
 /// Keeps the last vipd from sending DOWN when it stops. Nobody would send the OK, and this command
@@ -100,66 +145,17 @@ async fn switch_without_alarm(common: &Common) -> Result<(), String> {
     switched
 }
 
-/// Refuses to start a keepalived that would serve beside the other hosts.
-fn check_undo(converted: &Config, config: &Config, units: &Units) -> Result<(), Failure> {
-    let is_changed = |was: &&config::Group| {
-        let ips = |group: &config::Group| group.addresses.iter().map(|a| a.ip).collect::<Vec<_>>();
-        let mut same = config.groups.iter().filter(|is| ips(is) == ips(was));
-        !same.any(|is| !was.ignores_adverts_of(is))
-    };
-    if let Some(group) = converted.groups.iter().find(is_changed) {
-        return Err(Failure::Other(format!(
-            "the addresses or the adverts of {} have changed since the migration, so keepalived would \
-             serve beside vipd. Nothing was changed. Stop vipd on all hosts, and then repeat this command \
-             on each with --force",
-            group.name
-        )));
-    }
-    if config.needs_lease() && units.vipd.state != State::Running {
-        return Err(Failure::Other(
-            "the hosts use a lease, and keepalived would serve beside its holder. vipd does not run here, \
-             so this host cannot end the lease. Nothing was changed. Run this command first on a host \
-             where vipd runs, or stop vipd on all hosts. Then repeat it here with --force"
-                .to_owned(),
-        ));
-    }
-    Ok(())
-}
-
-/// keepalived drops adverts with a link-local address that its own file lacks.
-async fn check_ipv6(converted: &Config) -> Result<(), Failure> {
-    let differs = |group: &&config::Group| {
-        let mut ipv6 = group.addresses.iter().filter(|a| a.advertise && a.ip.is_ipv6());
-        ipv6.clone().any(|a| a.derived) && ipv6.any(|a| !a.derived)
-    };
-    let Some(group) = converted.groups.iter().find(differs) else { return Ok(()) };
-
-    let peers = Peers::ask(converted, &crate::cli::host_name().unwrap_or_default()).await;
-    let others = [peers.with(Port::Open), peers.with(Port::Unreachable)].concat();
-    if others.is_empty() {
-        return Ok(());
-    }
-    Err(Failure::Other(format!(
-        "keepalived would ignore the IPv6 adverts that vipd on {} sends for {}, so two hosts would serve. \
-         Nothing was changed. Stop vipd on all other hosts, and then repeat this command with --force, \
-         first here and then there",
-        others.join(" and "),
-        group.name
-    )))
-}
-
 async fn end_lease(common: &Common, args: &MigrateArgs, text: &str) -> Result<(), Failure> {
     let plain = edit::without_lease(text).map_err(Failure::Other)?;
     let confirmed = MigrateArgs { yes: true, ..args.clone() };
-    if apply(common, &confirmed, &plain).await? != exit::OK {
+    if apply(common, &confirmed, text, &plain).await? != exit::OK {
         return Err(Failure::Other(
             "not all hosts have given up the lease, so vipd still runs here".to_owned(),
         ));
     }
-    let has_ended = |status: &Status| status.groups.iter().all(|group| group.lease.is_none());
     wait_for(
         &Client::new(common.socket()),
-        has_ended,
+        has_no_lease,
         "the lease has not ended, so vipd still runs here",
     )
     .await

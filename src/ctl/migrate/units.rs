@@ -35,6 +35,8 @@ ConditionPathExists=!/run/vipd/vipd.sock
 pub(super) struct Unit {
     pub(super) is_installed: bool,
     pub(super) is_enabled: bool,
+    /// A unit that is not enabled may also start at boot, as a static one does.
+    pub(super) is_disabled: bool,
     pub(super) state: State,
     /// How often systemd has started it again by itself.
     pub(super) restarts: u32,
@@ -61,13 +63,14 @@ impl Unit {
     pub(super) async fn read(name: &str) -> Result<Self, String> {
         let properties =
             "--property=LoadState,UnitFileState,ActiveState,NRestarts,MainPID,ExecStart";
-        let text = systemctl(&["show", properties, name]).await?;
+        let text = systemctl(&["show", properties, "--", name]).await?;
         let value =
             |key: &str| text.lines().find_map(|line| line.strip_prefix(key)).unwrap_or_default();
         let program = value("ExecStart=").split(' ').find_map(|word| word.strip_prefix("path="));
         Ok(Self {
             is_installed: value("LoadState=") == "loaded",
             is_enabled: value("UnitFileState=") == "enabled",
+            is_disabled: value("UnitFileState=") == "disabled",
             state: match value("ActiveState=") {
                 "active" | "reloading" => State::Running,
                 "failed" => State::Failed,

@@ -1,0 +1,215 @@
+//! Reads what the command of a hook or a check does with a service. This is a guess from the words of the
+//! command and its scripts, so it only leads to advice, or to a refusal that `--force` overrides.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use vipd_formats::config::{Check, Hook, HookKind, Probe};
+use vipd_linux::system::file;
+
+/// Words that show a command which starts or stops services.
+const MANAGERS: [&str; 4] = ["systemctl", "service", "invoke-rc.d", "init.d"];
+const STARTS: [&str; 4] = ["start", "restart", "reload-or-restart", "try-restart"];
+const KILLERS: [&str; 2] = ["killall", "pkill"];
+/// Words that show a search for a process.
+const FINDERS: [&str; 4] = ["pidof", "pgrep", "ps", "is-active"];
+/// The most scripts that are read for one command, and the most bytes of each.
+const MOST_SCRIPTS: usize = 16;
+const LONGEST: u64 = 256 << 10;
+
+/// A command, with the scripts that it names.
+#[derive(Debug, Default)]
+pub(super) struct Commands {
+    /// Each simple command, in lower case and without comments.
+    all: Vec<String>,
+    /// The scripts that were read.
+    scripts: Vec<String>,
+}
+
+impl Commands {
+    pub(super) fn of_hook(hook: &Hook) -> Self {
+        match &hook.what {
+            HookKind::Run { argv, .. } => Self::read(argv, read_script),
+            HookKind::Post { .. } => Self::default(),
+        }
+    }
+
+    pub(super) fn of_check(check: &Check) -> Self {
+        if let Probe::Run { argv, .. } = &check.what {
+            Self::read(argv, read_script)
+        } else {
+            Self::default()
+        }
+    }
+
+    fn read(argv: &[String], read: impl Fn(&str) -> Option<String>) -> Self {
+        let mut found = Self::default();
+        let (mut unread, mut tried) = (vec![argv.join(" ")], BTreeSet::new());
+        while let Some(text) = unread.pop() {
+            for command in simple_commands(&text) {
+                found.all.push(command.to_lowercase());
+
+                let paths = command.split_whitespace().map(|word| word.trim_matches(['"', '\'']));
+                for path in paths.filter(|path| may_be_own_script(path)) {
+                    let is_new =
+                        found.scripts.len() < MOST_SCRIPTS && tried.insert(path.to_owned());
+                    if is_new && let Some(script) = read(path) {
+                        found.scripts.push(path.to_owned());
+                        unread.push(script);
+                    }
+                }
+            }
+        }
+        found
+    }
+
+    /// Whether it starts or restarts the unit.
+    pub(super) fn starts(&self, unit: &str) -> bool {
+        self.has(&[&MANAGERS, &STARTS], unit)
+    }
+
+    pub(super) fn stops(&self, unit: &str) -> bool {
+        let only_looks = self.has(&[&KILLERS, &["-0", "-hup"]], unit);
+        self.has(&[&MANAGERS, &["stop"]], unit) || (self.has(&[&KILLERS], unit) && !only_looks)
+    }
+
+    pub(super) fn manages(&self, unit: &str) -> bool {
+        self.starts(unit) || self.stops(unit)
+    }
+
+    pub(super) fn looks_for(&self, unit: &str) -> bool {
+        self.has(&[&FINDERS], unit)
+            || self.has(&[&KILLERS, &["-0"]], unit)
+            || self.has(&[&MANAGERS, &["status"]], unit)
+    }
+
+    /// Whether it is a single command without a script, and names nothing but the unit.
+    pub(super) fn is_only_about(&self, unit: &str) -> bool {
+        let [command] = self.all.as_slice() else { return false };
+        let others = [unit, unit.trim_end_matches(".service"), "stop", "status", "sudo"];
+        let known = [&MANAGERS[..], &STARTS, &KILLERS, &FINDERS, &others].concat();
+
+        let mut arguments = command.split_whitespace().filter(|word| !word.starts_with('-'));
+        arguments.all(|word| known.contains(&word.rsplit('/').next().unwrap_or(word)))
+    }
+
+    /// The first script that was read.
+    pub(super) fn place(&self) -> Option<&str> {
+        self.scripts.first().map(String::as_str)
+    }
+
+    /// Whether one command names the unit, and has a word of each list.
+    fn has(&self, lists: &[&[&str]], unit: &str) -> bool {
+        let names = [unit, unit.trim_end_matches(".service")];
+        self.all.iter().any(|command| {
+            self.says(command, &names) && lists.iter().all(|list| self.says(command, list))
+        })
+    }
+
+    /// Whether a command has one of these words, perhaps as the value of a variable or of an argument.
+    fn says(&self, command: &str, wanted: &[&str]) -> bool {
+        let has_word = |text: &str| words(text).any(|word| wanted.contains(&word));
+        let mut values = self.all.iter().filter_map(|other| Some(other.split_once('=')?.1));
+        let is_argument = self.all.first().is_some_and(|first| has_word(first));
+        has_word(command) || (command.contains('$') && (is_argument || values.any(has_word)))
+    }
+}
+
+fn simple_commands(script: &str) -> impl Iterator<Item = &str> {
+    let code = script.lines().map(str::trim).filter(|line| !line.starts_with('#'));
+    let code = code.map(|line| line.split(" #").next().unwrap_or(line));
+    let commands = code.flat_map(|line| line.split([';', '&'])).flat_map(|part| part.split("||"));
+    let only_prints =
+        |command: &str| matches!(words(command).next(), None | Some("echo" | "logger"));
+    commands.filter(move |command| !only_prints(command))
+}
+
+fn words(command: &str) -> impl Iterator<Item = &str> {
+    let is_separator = |c: char| !c.is_alphanumeric() && !"-_.@".contains(c);
+    command.split(is_separator).filter(|word| !word.is_empty())
+}
+
+/// The scripts of the service managers have every word that is looked for.
+fn may_be_own_script(path: &str) -> bool {
+    path.starts_with('/') && !words(path).any(|word| MANAGERS.contains(&word))
+}
+
+fn read_script(path: &str) -> Option<String> {
+    let text = file::read_text(Path::new(path), LONGEST).ok()?;
+    let is_executable = nix::unistd::access(path, nix::unistd::AccessFlags::X_OK).is_ok();
+    let has_suffix = Path::new(path).extension().is_some_and(|suffix| suffix == "sh");
+    (text.starts_with("#!") || is_executable || has_suffix).then_some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What a command does with nginx, if `/own` is this script.
+    fn effects(command: &str, script: &str) -> String {
+        let argv: Vec<_> = command.split(' ').map(str::to_owned).collect();
+        let found = Commands::read(&argv, |path| match path {
+            "/own" => Some(script.to_owned()),
+            "/further" => Some("systemctl start nginx; /own".to_owned()),
+            "/etc/init.d/nginx" => Some("service nginx start; pidof nginx".to_owned()),
+            _ => None,
+        });
+
+        let unit = "nginx.service";
+        let all = [
+            ("starts", found.starts(unit)),
+            ("stops", found.stops(unit)),
+            ("looks", found.looks_for(unit)),
+        ];
+        all.iter().filter(|(_, does)| *does).map(|(word, _)| *word).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn the_usual_commands_are_understood() {
+        for (command, script, expected) in [
+            ("/usr/bin/systemctl stop nginx", "", "stops"),
+            ("/etc/init.d/nginx stop", "", "stops"),
+            ("/usr/sbin/service nginx restart", "", "starts"),
+            ("/usr/bin/killall -0 nginx", "", "looks"),
+            ("/usr/bin/killall nginx", "", "stops"),
+            ("/usr/bin/systemctl is-active nginx.service", "", "looks"),
+            ("/own", "ps ax | grep nginx || systemctl start nginx", "starts looks"),
+            (
+                "/own",
+                "[ $3 = MASTER ] && exec systemctl start nginx\nsystemctl stop nginx",
+                "starts stops",
+            ),
+            ("/own", "UNIT=nginx\n$SYSTEMCTL restart \"$UNIT\"", "starts"),
+            ("/own start", "systemctl $1 nginx", "starts"),
+            ("/own", ". /further", "starts"),
+        ] {
+            assert_eq!(effects(command, script), expected, "{command}: {script}");
+        }
+    }
+
+    #[test]
+    fn other_services_comments_and_messages_do_not_count() {
+        for script in [
+            "systemctl start nginx-exporter; systemctl reload nginx",
+            "# systemctl start nginx\ntrue # service nginx stop",
+            "echo systemctl start nginx >>/var/log/states",
+            "pidof haproxy || systemctl stop keepalived",
+            "curl -s http://localhost/nginx/status",
+        ] {
+            assert_eq!(effects("/own", script), "", "{script}");
+        }
+    }
+
+    #[test]
+    fn a_command_that_does_more_is_not_only_about_the_unit() {
+        for (command, expected) in [
+            ("/usr/bin/systemctl --no-block stop nginx", true),
+            ("/usr/bin/pgrep -x nginx", true),
+            ("/usr/bin/systemctl restart nginx postfix", false),
+            ("/bin/sh -c pidof nginx && curl localhost", false),
+        ] {
+            let found = Commands::read(&[command.to_owned()], |_| None);
+            assert_eq!(found.is_only_about("nginx.service"), expected, "{command}");
+        }
+    }
+}

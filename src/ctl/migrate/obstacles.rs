@@ -1,0 +1,245 @@
+//! Finds what has changed since the migration, so that keepalived would serve beside vipd, or not at all.
+
+use std::net::IpAddr;
+
+use vipd_formats::config::{Config, Group, Node, Run, Transport};
+
+use crate::ctl::peers::{Peers, Port};
+
+use super::commands::Commands;
+use super::units::Unit;
+
+const ALL_AT_ONCE: &str =
+    "stop vipd on all hosts, and then repeat this command on each with --force";
+
+/// The two files that an undo compares, on the host with this name.
+pub(super) struct Files<'a> {
+    /// The result of the migration, which says what keepalived does.
+    pub(super) converted: &'a Config,
+    pub(super) installed: &'a Config,
+    pub(super) host: &'a str,
+}
+
+impl Files<'_> {
+    /// Each obstacle, with the way to remove it.
+    pub(super) async fn obstacles(&self, is_vipd_running: bool) -> Vec<String> {
+        let mut found = self.of_hosts();
+        found.extend(self.of_addresses());
+        found.extend(self.of_proxies().await);
+        found.extend(self.of_ipv6().await);
+
+        if self.installed.needs_lease() && !is_vipd_running {
+            found.push(
+                "The hosts use a lease, and keepalived would serve beside its holder. vipd does not run \
+                 here, so this host cannot end the lease. Run this command first on a host where vipd runs, \
+                 or stop vipd on all hosts. Then repeat it here with --force"
+                    .to_owned(),
+            );
+        }
+        found
+    }
+
+    fn of_hosts(&self) -> Vec<String> {
+        let Self { converted, installed, host } = self;
+        let routers = converted.groups.iter().flat_map(|group| &group.routers);
+        let nodes = converted.nodes.iter().map(|node| node.address);
+        let known: Vec<IpAddr> = nodes.chain(routers.map(|router| router.address)).collect();
+        let has_unicast =
+            converted.groups.iter().any(|group| group.transport != Transport::Multicast);
+
+        let mut found = Vec::new();
+        for Node { name, address, .. } in
+            installed.nodes.iter().filter(|node| !known.contains(&node.address))
+        {
+            if converted.node_ix(name).is_none() {
+                found.push(format!(
+                    "{name} has joined since the migration, so it has no keepalived, and could serve beside \
+                     the others. First run `vipctl node remove {name}`"
+                ));
+            } else if has_unicast {
+                found.push(format!(
+                    "{name} now has the address {address}, to which keepalived sends no adverts, so two hosts \
+                     would serve. Correct `unicast_peer` in keepalived's files, {ALL_AT_ONCE}"
+                ));
+            }
+        }
+
+        let own = converted.find_node(host).map(|ix| &converted.nodes[ix]);
+        let is_in_file = |own: &Node| {
+            installed.nodes.iter().any(|node| node.name == own.name || node.address == own.address)
+        };
+        if has_unicast && own.is_some_and(|own| !is_in_file(own)) {
+            found.push(format!(
+                "This host was removed from the cluster, so vipd sends it no adverts, and two hosts would \
+                 serve. To go back, {ALL_AT_ONCE}"
+            ));
+        }
+        found
+    }
+
+    fn of_addresses(&self) -> Vec<String> {
+        let Self { converted, installed, .. } = self;
+        let ips = |group: &Group| group.addresses.iter().map(|a| a.ip).collect::<Vec<_>>();
+        let is_changed = |was: &&Group| {
+            let mut same = installed.groups.iter().filter(|is| ips(is) == ips(was));
+            same.all(|is| was.ignores_adverts_of(is))
+        };
+
+        let mut found = Vec::new();
+        for Group { name, .. } in converted.groups.iter().filter(is_changed) {
+            found.push(format!(
+                "The addresses or the adverts of {name} have changed since the migration, so keepalived would \
+                 serve beside vipd. Take that change back with `vipctl apply`. Or make it in keepalived's \
+                 files, too, {ALL_AT_ONCE}"
+            ));
+        }
+        if !found.is_empty() {
+            return found;
+        }
+
+        let known = converted.written_addresses();
+        for ip in installed.written_addresses().difference(&known) {
+            found.push(format!(
+                "{ip} was added since the migration, so keepalived would not serve it. Remove its group with \
+                 `vipctl apply`. Or add it to keepalived's files, {ALL_AT_ONCE}"
+            ));
+        }
+        found
+    }
+
+    /// The proxies that would not run without vipd.
+    async fn of_proxies(&self) -> Vec<String> {
+        let old = self.converted.on_host(self.host);
+        let hooks = old.hooks.iter().map(Commands::of_hook);
+        let scripts: Vec<_> = hooks.chain(old.checks.iter().map(Commands::of_check)).collect();
+
+        let mut found = Vec::new();
+        for group in &self.installed.groups {
+            let Some(proxy) = &group.proxy else { continue };
+            let Some(unit) = proxy.unit() else {
+                found.push(format!(
+                    "The proxy of {} is a `command`, which ends with vipd, so clients would be refused. \
+                     First let it run as a unit, and name that in `proxy`",
+                    group.name
+                ));
+                continue;
+            };
+
+            let is_disabled = Unit::read(unit).await.is_ok_and(|unit| unit.is_disabled);
+            let obstacle = without_starter(unit, proxy.run, is_disabled, &scripts);
+            found.extend(obstacle.filter(|text| !found.contains(text)));
+        }
+        found
+    }
+
+    /// keepalived drops adverts with a link-local address that its own file lacks.
+    async fn of_ipv6(&self) -> Option<String> {
+        let differs = |group: &&Group| {
+            let mut ipv6 = group.addresses.iter().filter(|a| a.advertise && a.ip.is_ipv6());
+            ipv6.clone().any(|a| a.derived) && ipv6.any(|a| !a.derived)
+        };
+        let group = self.converted.groups.iter().find(differs)?;
+
+        let peers = Peers::ask(self.converted, self.host).await;
+        let others = [peers.with(Port::Open), peers.with(Port::Unreachable)].concat();
+        (!others.is_empty()).then(|| {
+            format!(
+                "keepalived would ignore the IPv6 adverts that vipd on {} sends for {}, so two hosts would \
+                 serve. Stop vipd on all other hosts, and then repeat this command with --force, first here \
+                 and then there",
+                others.join(" and "),
+                group.name
+            )
+        })
+    }
+}
+
+/// Why a unit would not run when keepalived, with these scripts, makes this host the holder.
+fn without_starter(
+    unit: &str,
+    run: Run,
+    is_disabled: bool,
+    scripts: &[Commands],
+) -> Option<String> {
+    const PUT_BACK: &str = "Put the command that starts it back into keepalived's notify script";
+    if scripts.iter().any(|script| script.starts(unit)) {
+        return None;
+    }
+
+    if scripts.iter().any(|script| script.stops(unit)) {
+        Some(format!(
+            "keepalived's scripts stop {unit}, but none seems to start it, so clients would be refused. \
+             {PUT_BACK}"
+        ))
+    } else if run == Run::Active {
+        Some(format!(
+            "vipd stops {unit} when it leaves, and none of keepalived's scripts seems to start it, so clients \
+             would be refused. {PUT_BACK}. If it never had one, remove `run = \"active\"` with `vipctl apply`, \
+             and run `systemctl enable {unit}` on every host"
+        ))
+    } else if is_disabled {
+        Some(format!(
+            "Only vipd starts {unit}, so clients would be refused after the next boot. Run `systemctl enable \
+             {unit}`"
+        ))
+    } else {
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PAIR: &str = "cluster = { name = 'lb' }
+        [[node]]\nname = 'lb1'\naddress = '192.0.2.1'
+        [[node]]\nname = 'lb2'\naddress = '192.0.2.2'
+        [[group]]\nname = 'web'\nvrid = 85\nsafety = 'vrrp'\naddresses = ['192.0.2.85/24']\n";
+    const UNICAST: &str = "transport = 'unicast'\n";
+    const THIRD: &str = "[[node]]\nname = 'lb3'\naddress = '192.0.2.3'\n";
+
+    fn obstacles(converted: &str, installed: &str) -> String {
+        let parse = |text| vipd_formats::config::parse(text).unwrap().0;
+        let files =
+            Files { converted: &parse(converted), installed: &parse(installed), host: "lb2" };
+        [files.of_hosts(), files.of_addresses()].concat().join("\n")
+    }
+
+    #[test]
+    fn a_host_or_an_address_that_keepalived_does_not_know_is_an_obstacle() {
+        let unicast = format!("{PAIR}{UNICAST}");
+        let further =
+            "[[group]]\nname = 'mail'\nvrid = 86\nsafety = 'vrrp'\naddresses = ['192.0.2.86/24']";
+        for (converted, installed, expected) in [
+            (&*unicast, format!("{unicast}{THIRD}"), "`vipctl node remove lb3`"),
+            (&unicast, unicast.replace("2.1'", "2.9'"), "lb1 now has the address 192.0.2.9"),
+            (
+                &format!("{unicast}{THIRD}"),
+                unicast.replace("lb2", "lb3").replace("2.2'", "2.3'"),
+                "was removed",
+            ),
+            (PAIR, format!("{PAIR}{further}"), "192.0.2.86 was added"),
+            (PAIR, PAIR.replace("vrid = 85", "vrid = 86"), "adverts of web have changed"),
+        ] {
+            let found = obstacles(converted, &installed);
+            assert!(found.contains(expected) && found.lines().count() == 1, "{expected}: {found}");
+        }
+    }
+
+    #[test]
+    fn changes_that_do_not_concern_keepalived_are_no_obstacle() {
+        let unicast = format!("{PAIR}{UNICAST}");
+        for (converted, installed) in [
+            (PAIR, PAIR.replace("2.1'", "2.9'")),
+            (PAIR, format!("{PAIR}preempt = true\n")),
+            (&unicast, unicast.replace("lb2", "web2")),
+            (&format!("{unicast}{THIRD}"), unicast.clone()),
+            (
+                &format!("{unicast}routers = [{{ address = '192.0.2.3' }}]\n"),
+                format!("{unicast}{THIRD}"),
+            ),
+        ] {
+            assert_eq!(obstacles(converted, &installed), "", "{installed}");
+        }
+    }
+}
