@@ -1,5 +1,7 @@
 //! `vipctl migrate` with the package, on unfriendly hosts with keepalived, while a client watches.
 
+mod afterwards;
+
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::time::Duration;
@@ -78,29 +80,30 @@ impl Scene {
         self.wait_served_by("hap2")
     }
 
-    /// Boots hap3, and lets it join. Returns what `vipctl node add` has printed.
+    /// Boots hap3, and lets it join. Returns what `vipctl node add` and `join` have printed.
     fn join_third_host(&mut self) -> Result<String> {
         let host = self.lab.host("hap3", &["192.168.34.134/24"])?;
         self.watch.follow(&host)?;
         let machine = unfriendly::boot(&unfriendly::root(), &host, &guide::package(self.lab.dir()));
-        machine.sh("ufw allow to 224.0.0.18; ufw allow 8112; mkdir /etc/keepalived");
-        for path in ["/etc/keepalived/notify", "/etc/keepalived/reader"] {
-            machine.copy_in(&self.machines[0].path(path), path, 0o755).expect("a script");
-        }
+        machine
+            .sh("ufw allow from 192.168.34.128/29; ufw allow to 224.0.0.18; mkdir /etc/keepalived");
         self.machines.push(machine);
         self.hosts.push(host);
 
         self.type_block(2, "console each");
-        self.machines[2].sh("mkdir /etc/vipd/scripts");
-        let script = self.machines[0].sh("ls /etc/vipd/scripts/*");
-        for (path, mode) in [("/etc/vipd/allowed", 0o644), (&script, 0o700)] {
-            self.machines[2].copy_in(&self.machines[0].path(path), path, mode).expect("a file");
+        let (first, third) = (&self.machines[0], &self.machines[2]);
+        third.sh("mkdir /etc/vipd/scripts");
+        let scripts = first.sh("find /etc/keepalived /etc/vipd -type f -perm -u+x");
+        for (path, mode) in
+            scripts.lines().map(|path| (path, 0o700)).chain([("/etc/vipd/allowed", 0o644)])
+        {
+            third.copy_in(&first.path(path), path, mode).expect("a file");
         }
 
         let printed = self.type_line(0, "vipctl node add hap3 192.168.34.134");
         let token = printed.split_whitespace().find(|word| word.starts_with("hap3@"));
-        self.type_line(2, &format!("echo {} | vipctl join", token.expect("a token")));
-        Ok(printed)
+        let join = format!("echo {} | vipctl join", token.expect("a token"));
+        Ok(printed.clone() + &self.type_line(2, &join))
     }
 
     /// Cuts hap2 off, which must then give the address up.
@@ -131,8 +134,11 @@ impl Scene {
     }
 
     fn wait_served_by(&self, name: &str) -> Result {
-        let ip = IpAddr::V4(VIP);
-        wait_until(&format!("an answer by {name} alone"), TIMEOUT, || {
+        self.wait_address_served_by(VIP.into(), name)
+    }
+
+    fn wait_address_served_by(&self, ip: IpAddr, name: &str) -> Result {
+        wait_until(&format!("an answer at {ip} by {name} alone"), TIMEOUT, || {
             let by = http::get(&self.client, (ip, 80).into(), Duration::from_secs(1))?;
             Ok(by == name && self.watch.holders_now(ip).into_iter().eq([by]))
         })
@@ -258,6 +264,26 @@ fn a_pair_with_nginx_and_a_script_that_stops_keepalived() -> Result {
     Ok(())
 }
 
+#[test]
+fn a_pair_migrates_from_copied_files_and_goes_back_before_the_last_step() -> Result {
+    let scene = Scene::boot("copies", 2, Proxy::Haproxy)?;
+    let guide = blocks(&document("docs/guides/migrate.md"), "### Without ssh between the hosts");
+    let backup = &scene.machines[1];
+
+    unfriendly::type_line(backup, "scp -rq hap1:/etc/keepalived hap1; sudo mv hap1 /root/");
+    let migrate = block(&guide, "console copies").replace(" hap2=/root/hap2", " --yes");
+    unfriendly::type_line(backup, &migrate.replace("$ ", ""));
+    unfriendly::type_line(backup, &block(&guide, "console record").replace("$ ", ""));
+    scene.type_block(0, "console next");
+
+    for n in [0, 1] {
+        scene.type_block(n, "console undo");
+        scene.wait_served_by("hap1")?;
+    }
+    scene.assert_one_holder();
+    Ok(())
+}
+
 const ADD_WITNESS: &str = "cp /etc/vipd/vipd.toml new.toml
     printf \"[[witness]]\\nname = \\\"hap3\\\"\\naddress = \\\"192.168.34.134\\\"\\n\" >>new.toml";
 
@@ -269,9 +295,8 @@ fn a_migrated_pair_is_protected_by_a_witness() -> Result {
 
     let refusal = scene.type_line(0, &format!("{ADD_WITNESS}; ! vipctl apply --yes new.toml"));
     assert!(refusal.contains("vipctl migrate --finish"));
-    // The notify script might stop the proxy on the backup.
     let advice = scene.machines[1].sh("vipctl migrate --finish </dev/null");
-    assert!(advice.contains("After the migration") && !advice.contains("proxy = "), "{advice}");
+    assert!(advice.contains("proxy = ") && advice.contains("/etc/keepalived/notify"), "{advice}");
 
     scene.type_line(0, &format!("{ADD_WITNESS}; vipctl apply --yes new.toml"));
     scene.join_third_host()?;
