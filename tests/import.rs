@@ -7,6 +7,7 @@ mod files;
 mod keepalived;
 mod pacemaker;
 mod scripts;
+mod users;
 
 use std::fs;
 use std::process::Command;

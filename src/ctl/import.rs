@@ -23,6 +23,10 @@ use super::init::own;
 use super::keygen::give_to_daemon;
 use super::terminal::{json, print, stdout_color};
 
+/// Where packages and `make install` put keepalived.
+const KEEPALIVED: [&str; 3] =
+    ["/usr/sbin/keepalived", "/usr/bin/keepalived", "/usr/local/sbin/keepalived"];
+
 pub(super) fn import(common: &Common, args: &ImportArgs) -> Result<u8, Failure> {
     let dir = std::path::absolute(&args.dir).map_err(|e| Failure::Other(e.to_string()))?;
     let file = dir.join("vipd.toml");
@@ -79,6 +83,13 @@ impl Machine for ThisHost {
 
     fn has_user(&self, name: &str) -> bool {
         trust::uid(name).is_some()
+    }
+
+    fn has_user_on(&self, host: &str, name: &str) -> Option<bool> {
+        let is_this_host = cli::host_name().is_ok_and(|own| config::same_host(host, &own));
+        // A keepalived in a container has users of its own.
+        let has_keepalived = KEEPALIVED.iter().any(|program| Path::new(program).exists());
+        (is_this_host && has_keepalived).then(|| self.has_user(name))
     }
 }
 

@@ -68,6 +68,11 @@ pub trait Machine {
 
     /// Whether there is a user with this name.
     fn has_user(&self, name: &str) -> bool;
+
+    /// Whether keepalived on `host` finds a user with this name; `None` if that cannot be seen.
+    fn has_user_on(&self, _host: &str, _name: &str) -> Option<bool> {
+        None
+    }
 }
 
 /// The result of a conversion.

@@ -85,6 +85,12 @@ impl Notes {
         self.remarks.push((at.clone(), Verdict::Warning, text.into()));
     }
 
+    /// The same for a block that had no effect, with everything in it.
+    pub(super) fn block_ignored(&mut self, at: &Place, text: impl Into<String>) {
+        self.dropped.insert(at.clone());
+        self.mistake(at, text);
+    }
+
     /// Records a setting that was left out, or that cannot work.
     pub(super) fn left_out(&mut self, at: &Place, text: impl Into<String>) {
         self.remarks.push((at.clone(), Verdict::Error, text.into()));

@@ -33,7 +33,7 @@ pub(super) struct Record {
     pub(super) toml: String,
 }
 
-/// What the import has asked for. A path on one of the hosts begins with `HOST:`.
+/// What the import has asked for. A path or a user on one of the hosts begins with `HOST:`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Answers {
     pub(super) files: BTreeMap<String, Result<Vec<u8>, String>>,
@@ -48,10 +48,16 @@ impl Answers {
         self.lists.retain(|path, _| !is_on(host, path));
     }
 
-    /// Takes what `host` has said about its own files.
+    /// Whether a user was looked up on that host itself.
+    pub(super) fn has_users_of(&self, host: &str) -> bool {
+        self.users.keys().any(|user| is_on(host, user))
+    }
+
+    /// Takes what `host` has said about its own files and users.
     pub(super) fn add_host(&mut self, host: &str, theirs: Self) {
         self.files.extend(theirs.files.into_iter().filter(|(path, _)| is_on(host, path)));
         self.lists.extend(theirs.lists.into_iter().filter(|(path, _)| is_on(host, path)));
+        self.users.extend(theirs.users.into_iter().filter(|(user, _)| is_on(host, user)));
     }
 }
 

@@ -55,6 +55,9 @@ struct Files<'a> {
     here: &'a str,
     /// The copy of `keepalived.conf`, by the name of its host.
     copies: BTreeMap<String, PathBuf>,
+    /// Whether the users of this host may be looked up. If the first host has not seen them, a further
+    /// one would get another result.
+    sees_users: bool,
     answers: RefCell<Answers>,
 }
 
@@ -104,6 +107,15 @@ impl Machine for Files<'_> {
         let users = &mut self.answers.borrow_mut().users;
         *users.entry(name.to_owned()).or_insert_with(|| ThisHost.has_user(name))
     }
+
+    fn has_user_on(&self, host: &str, name: &str) -> Option<bool> {
+        let users = &mut self.answers.borrow_mut().users;
+        let key = format!("{host}:{name}");
+        if host == self.here && self.sees_users {
+            users.insert(key.clone(), ThisHost.has_user(name));
+        }
+        users.get(&key).copied()
+    }
 }
 
 fn request(record: &Record, files: &Files<'_>) -> Result<Request, Failure> {
@@ -127,7 +139,8 @@ fn request(record: &Record, files: &Files<'_>) -> Result<Request, Failure> {
 
 /// Reads the files of this host for the first one.
 pub(super) fn describe(here: &Here) -> Result<Sent, Failure> {
-    let files = Files { here: &here.name, copies: BTreeMap::new(), answers: RefCell::default() };
+    let (copies, answers) = Default::default();
+    let files = Files { here: &here.name, copies, sees_users: true, answers };
     let mut record = Record::new(String::new());
     record.hosts.insert(here.name.clone(), here.file.clone());
     let mut request = request(&record, &files)?;
@@ -225,7 +238,7 @@ pub(super) async fn begin(
         return Err(Failure::Usage("name the other hosts that run keepalived".to_owned()));
     }
     record.hosts.insert(here.name.clone(), here.file.clone());
-    let files = Files { here: &here.name, copies, answers: answers.into() };
+    let files = Files { here: &here.name, copies, sees_users: true, answers: answers.into() };
     let mut request = request(&record, &files)?;
     let mut made = vipd_import::import(&request, &files);
     if let Err(ImportError::UnknownAddresses(mut hosts)) = made {
@@ -260,8 +273,9 @@ pub(super) fn repeat(
     };
     record.hosts.insert(name.clone(), here.file.clone());
     record.answers.remove_host(&name);
+    let sees_users = record.answers.has_users_of(&name);
     let answers = std::mem::take(&mut record.answers).into();
-    let files = Files { here: &name, copies: BTreeMap::new(), answers };
+    let files = Files { here: &name, copies: BTreeMap::new(), sees_users, answers };
     let made = vipd_import::import(&request(&record, &files)?, &files);
     let import = made.map_err(|why| refuse(common, &why))?;
     if import.toml != record.toml {
@@ -276,4 +290,73 @@ pub(super) fn repeat(
     }
     record.answers = files.answers.into_inner();
     Ok(Conversion { import, record, others: BTreeMap::new() })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    const FILE: &str = "global_defs {\nenable_script_security\n}\nvrrp_instance web {\n\
+        interface eth0\nvirtual_router_id 85\nvirtual_ipaddress {\n192.0.2.85/24\n}\n\
+        notify_master /bin/true\n}\n";
+
+    /// A host with keepalived's file. Like the machine of the tests, it lacks `keepalived_script`.
+    fn host(test: &str, name: &str) -> Here {
+        assert!(!ThisHost.has_user("keepalived_script"), "this test needs a machine without it");
+        let file = std::env::temp_dir().join(format!("vipd-{test}-{name}-{}", std::process::id()));
+        std::fs::write(&file, FILE).unwrap();
+        Here { name: name.to_owned(), file: file.display().to_string() }
+    }
+
+    /// Converts the files on lb1, with what is known of lb2. Returns the file that lb2 then gets.
+    fn migrate(test: &str, adapt: fn(&mut Answers), sees_users: bool) -> Result<String, Failure> {
+        let hosts = [host(test, "lb1"), host(test, "lb2")];
+        let mut record = Record::new(String::new());
+        for (host, last) in hosts.iter().zip(1..) {
+            record.hosts.insert(host.name.clone(), host.file.clone());
+            record.addresses.insert(host.name.clone(), IpAddr::from([192, 0, 2, last]));
+        }
+        let mut answers = Answers::default();
+        answers.add_host("lb2", describe(&hosts[1])?.answers);
+        adapt(&mut answers);
+
+        let (copies, answers) = (BTreeMap::new(), answers.into());
+        let files = Files { here: "lb1", copies, sees_users, answers };
+        record.toml = vipd_import::import(&request(&record, &files)?, &files).unwrap().toml;
+        record.answers = files.answers.into_inner();
+
+        let common = cli::Vipctl::parse_from(["vipctl", "migrate"]).common;
+        let repeated = repeat(&common, &hosts[1], Record::parse(&record.bytes())?);
+        for host in hosts {
+            std::fs::remove_file(host.file).unwrap();
+        }
+        Ok(repeated?.import.toml)
+    }
+
+    #[test]
+    fn a_script_that_ran_on_no_host_is_left_out_on_all() {
+        let toml = migrate("sent", |_| {}, true).unwrap();
+        assert!(!toml.contains("[[hook]]"), "{toml}");
+    }
+
+    #[test]
+    fn a_host_whose_files_were_copied_keeps_its_script_and_gets_the_same_file() {
+        let toml = migrate("copied", |answers| answers.users.clear(), true).unwrap();
+        assert!(toml.contains("[[hook]]") && toml.contains("nodes = [\"lb2\"]"), "{toml}");
+    }
+
+    #[test]
+    fn a_record_without_the_users_of_any_host_gives_its_old_result() {
+        let toml = migrate("old", |answers| answers.users.clear(), false).unwrap();
+        assert!(toml.contains("user = \"root\"") && !toml.contains("nodes ="), "{toml}");
+    }
+
+    #[test]
+    fn a_host_that_has_lost_the_account_since_is_refused() {
+        let had_it = |answers: &mut Answers| answers.users.values_mut().for_each(|has| *has = true);
+        let refused = migrate("lost", had_it, true).unwrap_err();
+        assert!(format!("{refused:?}").contains("differ from those"), "{refused:?}");
+    }
 }

@@ -12,7 +12,7 @@ use super::host::Host;
 use super::instance::Instance;
 use super::merge::Group;
 use super::scripts::{Scripts, Use};
-use super::syntax::command_words;
+use super::syntax::{Statement, command_words};
 
 /// The script of the package that hands an event to `sendmail`.
 const MAIL: &str = vipd_formats::config::Hook::MAIL;
@@ -124,7 +124,10 @@ fn fifos<'a>(
             }
             continue;
         };
-        let owner = file.words.get(2).unwrap_or(&host.globals.user);
+        let named = file.words.get(2).map(String::as_str);
+        let Some(owner) = host.user.of_script(named, (&file.at, file.key()), notes) else {
+            continue;
+        };
         let path = format!("--path={}", file.word(1));
         if all.iter().any(|(_, earlier)| earlier[1] == path) {
             notes.not_needed(&file.at, file.key());
@@ -132,17 +135,7 @@ fn fifos<'a>(
         }
         let mut argv = vec![FIFO.to_owned(), path, format!("--owner={owner}")];
         if let Some(line) = &fifo.reader {
-            let words = command_words(&line.text).unwrap_or_default();
-            let user = words.get(2).unwrap_or(&host.globals.user);
-            report_group(&line.at, line.key(), words.get(2..).unwrap_or_default(), notes);
-            match Command::read(words.get(1).map_or("", String::as_str), user, true) {
-                Ok(reader) => {
-                    scripts.inspect(&reader, Use::Hook, &line.at, host, notes);
-                    argv.push(format!("--user={user}"));
-                    argv.extend(reader.absolute(scripts.machine));
-                }
-                Err(why) => notes.left_out(&line.at, format!("{}: {why}", line.key())),
-            }
+            argv.extend(reader(line, host, scripts, notes).unwrap_or_default());
         }
         let text = "a hook writes the states to the FIFO, and starts its reader with the first one. \
                     The reader also gets the STOP lines, before which keepalived ended it. There are \
@@ -151,6 +144,24 @@ fn fifos<'a>(
         all.push((&file.at, argv));
     }
     all
+}
+
+/// The arguments with which the hook of a FIFO starts its reader; `None` if that is left out.
+fn reader(
+    line: &Statement,
+    host: &Host,
+    scripts: &mut Scripts<'_>,
+    notes: &mut Notes,
+) -> Option<Vec<String>> {
+    let (at, key) = (&line.at, line.key());
+    let words = command_words(&line.text).unwrap_or_default();
+    let user = host.user.of_script(words.get(2).map(String::as_str), (at, key), notes)?;
+    report_group(at, key, words.get(2..).unwrap_or_default(), notes);
+
+    let command = Command::read(words.get(1).map_or("", String::as_str), user, true);
+    let command = command.map_err(|why| notes.left_out(at, format!("{key}: {why}"))).ok()?;
+    scripts.inspect(&command, Use::Hook, at, host, notes);
+    Some([vec![format!("--user={user}")], command.absolute(scripts.machine)].concat())
 }
 
 fn mail<'a>(

@@ -10,6 +10,7 @@ use super::command::report_group;
 use super::instance::{self, Instance};
 use super::syntax::{Statement, milliseconds, number};
 use super::tracking::{self, Tracker, Watched};
+use super::users::DefaultUser;
 use super::{complete, keywords, lvs};
 
 /// A host with its settings.
@@ -23,6 +24,7 @@ pub(super) struct Host {
     /// Its IPv6 address, if `address` is an IPv4 address.
     pub(super) address6: Option<IpAddr>,
     pub(super) globals: Globals,
+    pub(super) user: DefaultUser,
     pub(super) instances: Vec<Instance>,
     /// The blocks `global_defs`, and those of LVS.
     pub(super) for_lvs: Vec<Statement>,
@@ -37,8 +39,6 @@ pub(super) struct Globals {
     pub(super) refresh: u32,
     /// `vrrp_startup_delay` in milliseconds.
     pub(super) start_delay: u64,
-    /// The user of scripts that name none.
-    pub(super) user: String,
     pub(super) mail: Mail,
     /// `notify_fifo` and `vrrp_notify_fifo`.
     pub(super) fifos: [Fifo; 2],
@@ -66,6 +66,7 @@ pub(super) struct Mail {
 pub(super) struct Context<'a> {
     pub(super) machine: &'a dyn Machine,
     pub(super) globals: &'a Globals,
+    pub(super) user: &'a DefaultUser,
     /// The blocks `vrrp_script` and `vrrp_track_process` so far, by keyword and name.
     pub(super) trackers: BTreeMap<(String, String), Option<Tracker>>,
     /// The priorities of the next rules without one, for IPv4 and IPv6.
@@ -102,15 +103,18 @@ pub(super) fn read(
     machine: &dyn Machine,
     notes: &mut Notes,
 ) -> Host {
-    let user = if machine.has_user("keepalived_script") { "keepalived_script" } else { "root" };
-    let mut globals = Globals { user: user.to_owned(), ..Globals::default() };
+    let (mut globals, mut settings) = (Globals::default(), Vec::new());
     // `global_defs` also applies to the blocks above it.
     for block in statements.iter().filter(|s| s.key() == "global_defs") {
         notes.enter(&block.at);
         block.block.iter().for_each(|setting| globals.read(setting, notes));
+        settings.extend(&block.block);
     }
+    let user = DefaultUser::find(&source.host, &settings, machine);
+
     let (trackers, rule_priorities) = (BTreeMap::new(), [16_384; 2]);
-    let mut context = Context { machine, globals: &globals, trackers, rule_priorities, notes };
+    let mut context =
+        Context { machine, globals: &globals, user: &user, trackers, rule_priorities, notes };
     let (mut instances, mut syncs, mut names) = (Vec::new(), Vec::new(), BTreeSet::new());
     for block in &statements {
         context.notes.enter(&block.at);
@@ -139,6 +143,7 @@ pub(super) fn read(
         address: Ipv4Addr::UNSPECIFIED.into(),
         address6: None,
         globals,
+        user,
         instances,
         for_lvs: statements.into_iter().filter(for_lvs).collect(),
     }
@@ -153,11 +158,11 @@ impl Globals {
             "vrrp_mcast_group4" | "vrrp_mcast_group6" => return multicast_group(setting, notes),
             "vrrp_strict" => self.strict = Some(at.clone()),
             "vrrp_startup_delay" => self.start_delay = milliseconds(value).unwrap_or(0),
-            "script_user" if value.is_empty() => "keepalived_script".clone_into(&mut self.user),
-            "script_user" => {
-                report_group(at, setting.key(), &setting.words[1..], notes);
-                value.clone_into(&mut self.user);
+            "script_user" if value.is_empty() => {
+                let text = "script_user: keepalived ignores this line without a name. So does vipd";
+                notes.mistake(at, text);
             }
+            "script_user" => report_group(at, setting.key(), &setting.words[1..], notes),
             "notification_email" => {
                 self.mail.to.extend(setting.block.iter().map(|line| line.key().to_owned()));
             }

@@ -1,7 +1,7 @@
 //! Converts the files of keepalived. Where its manual leaves a doubt, version 2.2.7 decides.
 //!
-//! `lines` and `syntax` read the text. `host`, `instance`, `addresses`, `routing` and `tracking` find
-//! out what it means on one host, and `complete` adds what keepalived corrects by itself. `merge`,
+//! `lines` and `syntax` read the text. `host`, `instance`, `addresses`, `routing`, `tracking` and `users`
+//! find out what it means on one host, and `complete` adds what keepalived corrects by itself. `merge`,
 //! `peers` and `interfaces` make one group of the instances of all hosts, and `compare` names every
 //! difference between the two. `checks`, `hooks` and `lvs` convert the rest. `weights` decides what a
 //! failing check does, and `scripts` reads the scripts that checks and hooks run.
@@ -24,6 +24,7 @@ mod routing;
 mod scripts;
 mod syntax;
 mod tracking;
+mod users;
 mod weights;
 
 use std::collections::BTreeSet;

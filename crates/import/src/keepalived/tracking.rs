@@ -145,7 +145,8 @@ fn script(block: &Statement, context: &mut Context<'_>) -> Option<Command> {
     if let Some(user) = user {
         report_group(&user.at, block.word(1), &user.words[1..], context.notes);
     }
-    let user = user.map_or(context.globals.user.as_str(), |user| user.word(1));
+    let named = user.map(|user| user.word(1));
+    let user = context.user.of_script(named, (&block.at, block.word(1)), context.notes)?;
     let command = Command::read(words.get(1).map_or("", String::as_str), user, false);
     let refuse = |why| context.notes.block_left_out(&block.at, format!("{}: {why}", block.word(1)));
     command.map_err(refuse).ok()
@@ -209,7 +210,8 @@ impl Watched {
                 .mistake(at, format!("{key}: keepalived uses only the first one. So does vipd"));
         }
         let words = command_words(&line.text).unwrap_or_default();
-        let user = words.get(2).unwrap_or(&context.globals.user);
+        let named = words.get(2).map(String::as_str);
+        let Some(user) = context.user.of_script(named, (at, key), context.notes) else { return };
         if words.len() > 2 && !context.machine.has_user(user) && !line.text.contains(['"', '\'']) {
             let text = "to keepalived, the word after the script is its user. This host has no such \
                         user, so keepalived would not run it. Put the whole command in quotes";

@@ -1,0 +1,101 @@
+//! Scripts that name no user. The expected results are those of keepalived 2.2.7.
+
+use vipd_core::commands::finding::Verdict;
+use vipd_import::{Import, Machine, Request, Source};
+
+use super::{Imported, instance};
+
+const SECURE: &str = "enable_script_security";
+const FIFO: &str = "vrrp_notify_fifo /run/states\nvrrp_notify_fifo_script /bin/cat";
+
+/// A machine without `keepalived_script` that sees this about the account on the hosts.
+struct Sees(Option<bool>);
+
+impl Machine for Sees {
+    fn list(&self, _: &str) -> Option<Vec<String>> {
+        None
+    }
+
+    fn read(&self, _: &str) -> Result<Vec<u8>, String> {
+        Err("no such file".to_owned())
+    }
+
+    fn has_user(&self, name: &str) -> bool {
+        name == "root"
+    }
+
+    fn has_user_on(&self, _: &str, _: &str) -> Option<bool> {
+        self.0
+    }
+}
+
+/// A check and a notify script, each followed by `user` if there is one.
+fn file(globals: &str, user: &str) -> String {
+    let line = if user.is_empty() { String::new() } else { format!("user {user}") };
+    format!("vrrp_script alive {{\nscript /bin/true\ninterval 2\n{line}\n}}\n")
+        + &instance(&format!("track_script {{\nalive\n}}\nnotify_master /bin/true {user}"))
+        + &format!("global_defs {{\n{globals}\n}}\n")
+}
+
+fn import(text: &str, seen: Option<bool>) -> Import {
+    let source = Source { host: "lb1".into(), name: "k.conf".into(), bytes: text.into() };
+    let request = Request {
+        sources: vec![source],
+        addresses: [("lb1".into(), [192, 0, 2, 1].into())].into(),
+        dir: "/etc/vipd".into(),
+        ..Request::default()
+    };
+    vipd_import::import(&request, &Sees(seen)).unwrap()
+}
+
+/// The users of the check and of the hooks.
+fn users(made: &Import) -> Vec<&str> {
+    let values = made.toml.lines().filter_map(|line| line.strip_prefix("user = "));
+    values.map(|value| value.trim_matches('"')).collect()
+}
+
+fn count_said(made: &Import, verdict: Verdict, part: &str) -> usize {
+    let all = made.report.findings.iter();
+    all.filter(|found| found.verdict == verdict && found.text.contains(part)).count()
+}
+
+#[test]
+fn scripts_that_keepalived_ignores_for_lack_of_its_user_are_left_out() {
+    let made = import(&file(&format!("{SECURE}\n{FIFO}"), ""), Some(false));
+    assert_eq!(users(&made), [""; 0]);
+    assert_eq!(count_said(&made, Verdict::Warning, "keepalived ignores it on lb1"), 3);
+    assert_eq!(count_said(&made, Verdict::Error, ""), 0);
+    for key in ["script", "interval", "notify_master"] {
+        assert!(!made.report.unchanged.contains(&key.to_owned()), "{key}");
+    }
+}
+
+#[test]
+fn scripts_that_keepalived_runs_keep_their_user_without_a_remark() {
+    for (globals, own, has_account, expected) in [
+        (SECURE.to_owned(), "", true, &["keepalived_script"; 2][..]),
+        (SECURE.to_owned(), "root", false, &["root"; 2]),
+        (format!("{SECURE}\nscript_user daemon"), "", false, &["daemon"; 2]),
+        (format!("{FIFO}\n{SECURE}"), "", false, &["root"; 3]),
+        ("script_user".to_owned(), "", false, &["root"; 2]),
+        (String::new(), "", false, &["root"; 2]),
+        (String::new(), "", true, &["keepalived_script"; 2]),
+    ] {
+        let made = import(&file(&globals, own), Some(has_account));
+        assert_eq!(users(&made), expected, "{globals}");
+        for verdict in [Verdict::Note, Verdict::Warning] {
+            assert_eq!(count_said(&made, verdict, SECURE), 0, "{globals}");
+        }
+    }
+}
+
+#[test]
+fn scripts_of_a_host_whose_users_cannot_be_seen_are_kept_and_reported() {
+    let made = Imported::pair(file(SECURE, ""));
+    let config = made.working();
+    assert_eq!((config.checks.len(), config.hooks.len()), (1, 1));
+    made.assert_said("note", "alive: it now runs as root on lb1");
+    made.assert_said("note", "notify_master: it now runs as root on lb2");
+
+    assert!(!Imported::pair(file("", "")).said("note").contains(SECURE));
+}
