@@ -99,6 +99,18 @@ impl Imported {
         assert!(self.status == 1 && !self.dir.path("new").exists(), "{}", self.status);
     }
 
+    /// The commands that begin with `start`, in the steps and between the backticks of the findings.
+    fn commands(&self, start: &str) -> Vec<String> {
+        let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
+        let steps = list(&self.json["steps"]).into_iter().flat_map(|step| list(&step["commands"]));
+        let mut all: Vec<_> = steps.filter_map(|line| line.as_str().map(str::to_owned)).collect();
+        for finding in ["error", "warning", "note"].map(|verdict| self.said(verdict)) {
+            all.extend(finding.split('`').skip(1).step_by(2).map(str::to_owned));
+        }
+        all.retain(|command| command.starts_with(start));
+        all
+    }
+
     fn lists(&self, list: &str, keyword: &str) -> bool {
         self.json[list].as_array().is_some_and(|all| all.contains(&keyword.into()))
     }

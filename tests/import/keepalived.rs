@@ -386,3 +386,18 @@ fn an_empty_file_of_one_host_is_refused() {
     let made = Imported::run(&files, &[&addresses[..], &["lb1.conf", "lb2.conf"]].concat());
     made.assert_said("error", "this file is empty");
 }
+
+#[test]
+fn a_host_without_an_instance_gets_a_ban_that_runs_as_printed() {
+    let extra = "vrrp_instance extra {\ninterface eth0\nvirtual_router_id 52\n\
+                 virtual_ipaddress {\n192.0.2.86/24\n}\n}";
+    let extra: Vec<_> = extra.lines().map(|line| format!("@lb1 {line}\n")).collect();
+    let made = Imported::pair(instance("") + &extra.concat());
+
+    assert_eq!(made.commands("vipctl ban"), ["vipctl ban extra lb2 --for 366d"]);
+    // Without a cluster key, no other host can order it.
+    made.assert_said(
+        "note",
+        "366d` on lb2 as soon as vipd runs there. The ban ends after 366 days",
+    );
+}

@@ -28,7 +28,7 @@ fn a_group_with_two_services_becomes_a_group_with_one_proxy() {
         (2, 300, 45)
     );
     assert!(made.file("haproxy.service.conf").contains("BindsTo=pgbouncer.service\n"));
-    assert!(made.json["steps"].to_string().contains("vipctl ban front lb3"));
+    assert!(made.json["steps"].to_string().contains("vipctl ban front lb3 --for 366d"));
     assert!(config.hooks[0].on.contains(&On::Peer));
     assert!(
         made.file("allowed.lb1")
@@ -255,4 +255,53 @@ fn a_clone_that_ran_only_beside_its_address_is_named() {
     assert!(said("all", "ip").contains("now runs on every host"));
     assert!(!said("ip", "all").contains("now runs on every host"));
     assert!(said("ip", "all").contains("port = 443"));
+}
+
+/// Three nodes with two addresses and a clone of nginx, which has the options `meta`.
+fn with_constraints(meta: &str, constraints: &str) -> Imported {
+    let nodes: Vec<_> = (1..=3).map(|n| format!("<node id='{n}' uname='lb{n}'/>")).collect();
+    let cib = format!(
+        "<cib><configuration><crm_config><cluster_property_set>{UNFENCED}</cluster_property_set>\
+         </crm_config><nodes>{}</nodes><resources>{}{}<clone id='all'><meta_attributes>{meta}\
+         </meta_attributes><primitive id='web' class='systemd' type='nginx'/></clone></resources>\
+         <constraints>{constraints}</constraints></configuration></cib>",
+        nodes.concat(),
+        address("one", 1),
+        address("two", 2),
+    );
+    import(&cib, 3)
+}
+
+fn never(resource: &str, node: &str) -> String {
+    format!("<rsc_location id='no-{resource}' rsc='{resource}' node='{node}' score='-INFINITY'/>")
+}
+
+#[test]
+fn a_node_that_may_hold_nothing_gets_bans_with_their_end_and_the_advice_of_a_witness() {
+    let made = with_constraints("", &(never("one", "lb3") + &never("two", "lb3")));
+    let bans = made.commands("vipctl ban");
+    assert_eq!(bans, ["vipctl ban one lb3 --for 366d", "vipctl ban two lb3 --for 366d"]);
+    assert!(made.json["steps"].to_string().contains("ends after 366 days"));
+    made.assert_said("note", "lb3 may hold no address");
+
+    for needed in [
+        never("one", "lb3"),
+        never("one", "lb3") + &never("two", "lb2"),
+        ["lb2", "lb3"].map(|node| never("one", node) + &never("two", node)).concat(),
+    ] {
+        assert!(!with_constraints("", &needed).said("note").contains("witness"), "{needed}");
+    }
+}
+
+#[test]
+fn the_file_is_valid_after_the_advice_of_a_witness_also_with_fencing() {
+    let made = import(include_str!("pacemaker/fenced.xml"), 3);
+    made.assert_said("note", "lb3 may hold no address");
+
+    let mut file: toml::Table = made.file("vipd.toml").parse().unwrap();
+    let mut witness = file["node"].as_array_mut().unwrap().remove(2);
+    witness.as_table_mut().unwrap().retain(|key, _| ["name", "address"].contains(&key));
+    file.insert("witness".to_owned(), vec![witness].into());
+    file["group"][0]["priorities"].as_table_mut().unwrap().remove("lb3");
+    vipd_formats::config::parse(&file.to_string()).unwrap();
 }

@@ -155,6 +155,14 @@ pub(super) fn time(ms: u64) -> String {
     if ms.is_multiple_of(1000) { format!("{}s", ms / 1000) } else { format!("{ms}ms") }
 }
 
+/// What the report says about the command of [`ban`].
+pub(super) const END_OF_BAN: &str = "The ban ends after 366 days, so repeat it before then";
+
+/// The command that keeps a group away from a node for as long as a ban can last.
+pub(super) fn ban(group: &str, node: &str) -> String {
+    format!("vipctl ban {group} {} --for 366d", quoted(node))
+}
+
 /// Quotes a word for a command that the operator pastes into a shell.
 pub(super) fn quoted(word: &str) -> String {
     shlex::try_quote(word).unwrap_or_default().into_owned()

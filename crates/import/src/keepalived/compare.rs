@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use vipd_formats::types::is_link_local;
 
 use crate::notes::Notes;
-use crate::plan::time;
+use crate::plan::{END_OF_BAN, ban, time};
 
 use super::addresses::Address;
 use super::complete::OWNER;
@@ -21,8 +21,10 @@ pub(super) fn report(hosts: &[Host], group: &Group<'_>, notes: &mut Notes) {
             if host.is_node {
                 let text = format!(
                     "{}: {} had no such instance, but can now hold it, without its checks and hooks. \
-                     To prevent that, run `vipctl ban {} {1}`",
-                    common.name, host.name, group.name
+                     To prevent that, run `{}` on {1} as soon as vipd runs there. {END_OF_BAN}",
+                    common.name,
+                    host.name,
+                    ban(&group.name, &host.name)
                 );
                 notes.changed(&common.at, text);
             }

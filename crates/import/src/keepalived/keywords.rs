@@ -69,8 +69,7 @@ const LEFT_OUT: [(&str, &str); 8] = [
     ("bfd_instance track_bfd", "use a [[check]] with `neighbour` or `ping`"),
     (
         "track_file vrrp_track_file",
-        "use `vipctl standby` or `vipctl ban` to keep a host from serving. For a program, use a \
-         [[check]] with `file`",
+        "use `vipctl standby` to keep a host from serving. For a program, use a [[check]] with `file`",
     ),
     (
         "notify_deleted notify_master_rx_lower_pri",

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use vipd_formats::config::times::PATIENT_INTERVAL;
 
 use crate::notes::Notes;
-use crate::plan::{Names, Plan, Table, quoted};
+use crate::plan::{END_OF_BAN, Names, Plan, Table, ban};
 
 use super::constraints::{Constraints, Location, Pair, Where};
 use super::resources::{Kind, Primitive, Resource, Resources};
@@ -29,6 +29,11 @@ pub(super) struct Cluster<'a> {
 impl Cluster<'_> {
     pub(super) fn has_lease(&self) -> bool {
         self.fences || self.nodes.len() > 2
+    }
+
+    fn score_of(&self, node: &str, scores: &BTreeMap<&str, i64>) -> i64 {
+        let usual = if self.is_symmetric { 0 } else { -INFINITY };
+        scores.get(node).copied().unwrap_or(usual)
     }
 }
 
@@ -52,6 +57,7 @@ pub(super) fn convert(
     let (sets, set_of) = sets(resources, constraints);
     let mut builder = Builder::new(plan);
     let (mut names, mut groups, mut used) = (Names::default(), BTreeMap::new(), BTreeSet::new());
+    let mut idle: Vec<_> = cluster.nodes.iter().collect();
     let with_address =
         |set: &Set| set.members.iter().any(|ix| resources.all[*ix].has(&Kind::Address));
     for (count, (id, set)) in sets.iter().filter(|(_, set)| with_address(set)).enumerate() {
@@ -89,7 +95,11 @@ pub(super) fn convert(
             .filter(|l| set.members.contains(&l.resource) || set.needed.contains(&l.resource));
         let scores = scores(&group, locations, resources, (&mut builder, &mut used), notes);
         place(&mut group, &scores, &primitives, (cluster, builder.plan), notes);
+        idle.retain(|node| cluster.score_of(node, &scores) == -INFINITY);
         groups.insert(*id, group);
+    }
+    if let Some(first) = groups.values().next() {
+        advise_witnesses(&idle, cluster, first, notes);
     }
     colocate(&mut groups, &set_of, &constraints.colocations, notes);
     let rest = resources
@@ -100,6 +110,24 @@ pub(super) fn convert(
     rest.for_each(|(_, resource)| builder.without_address(resource, notes));
     let checks = builder.checks.into_iter().map(|check| ("[[check]]", check));
     groups.into_values().map(|group| ("[[group]]", group)).chain(checks).collect()
+}
+
+/// Names the way to keep the `idle` nodes, which may hold no address, from serving for good.
+fn advise_witnesses(idle: &[&String], cluster: &Cluster<'_>, group: &Table, notes: &mut Notes) {
+    // With one node, a witness has nothing to decide.
+    if cluster.nodes.len() - idle.len() < 2 {
+        return;
+    }
+
+    for node in idle {
+        let text = format!(
+            "{node} may hold no address, but a ban does not last for ever. If it is only there to \
+             vote, make it a witness instead, before you first start vipd: change its [[node]] to \
+             [[witness]], keep only `name` and `address` there, and remove it from `priorities`. On \
+             {node}, run `systemctl enable --now vipd-witness` in place of vipd"
+        );
+        notes.changed(&group.at, text);
+    }
 }
 
 /// Reports the clones that ran only beside an address, because vipd runs a clone everywhere.
@@ -230,16 +258,16 @@ fn place(
     (cluster, plan): (&Cluster<'_>, &mut Plan),
     notes: &mut Notes,
 ) {
-    let usual = if cluster.is_symmetric { 0 } else { -INFINITY };
-    let score_of = |node: &str| scores.get(node).copied().unwrap_or(usual);
+    let score_of = |node: &str| cluster.score_of(node, scores);
     let mut ranked: Vec<_> = cluster.nodes.iter().map(|node| (node, score_of(node))).collect();
     ranked.sort_by_key(|(_, score)| Reverse(*score));
     let name = group.text("name").unwrap_or_default().to_owned();
     for (node, _) in ranked.iter().filter(|(_, score)| *score == -INFINITY) {
-        let command = format!("vipctl ban {name} {}", quoted(node));
         plan.add_step(
-            format!("When vipd runs, keep {name} away from {node}, as its location says"),
-            &[&command],
+            format!(
+                "When vipd runs, keep {name} away from {node}, as its location says. {END_OF_BAN}"
+            ),
+            &[&ban(&name, node)],
         );
     }
     if ranked.windows(2).any(|pair| pair[0].1 != pair[1].1) {
