@@ -310,3 +310,12 @@ fn a_timeout_that_now_counts_later_is_named() {
     assert!(said("script /bin/true\ninterval 1\ntimeout 1").contains("a script that hangs"));
     assert!(!said("script /bin/true\ninterval 2\nfall 2").contains("a script that hangs"));
 }
+
+#[test]
+fn a_check_with_a_long_word_in_its_url_is_converted() {
+    let script = |path| format!("script \"/usr/bin/env curl -kf https://192.0.2.9/{path}\"");
+    check(&script("Microsoft-Server-ActiveSync/healthcheck.htm"), "");
+
+    let made = Imported::pair(with_script(&script("x7Kq2mPzR9vLw4TnB8cY1dHs"), ""));
+    made.assert_said("error", "a secret URL");
+}
