@@ -305,3 +305,17 @@ fn the_file_is_valid_after_the_advice_of_a_witness_also_with_fencing() {
     file["group"][0]["priorities"].as_table_mut().unwrap().remove("lb3");
     vipd_formats::config::parse(&file.to_string()).unwrap();
 }
+
+#[test]
+fn a_clone_that_was_stopped_or_kept_off_a_node_is_named() {
+    let beside = "<rsc_colocation id='c' rsc='one' with-rsc='all' score='INFINITY'/>";
+    let role = |role: &str| format!("<nvpair name='target-role' value='{role}'/>");
+    for needed in ["", beside] {
+        with_constraints(&role("stopped"), needed).assert_said("note", "all: it is stopped");
+        with_constraints("", &(never("all", "lb3") + needed))
+            .assert_said("note", "Pacemaker kept all off lb3");
+
+        let running = with_constraints(&role("Started"), &(never("two", "lb3") + needed));
+        assert!(!running.said("note").contains("now runs on every host"));
+    }
+}

@@ -101,6 +101,7 @@ pub(super) fn convert(
     if let Some(first) = groups.values().next() {
         advise_witnesses(&idle, cluster, first, notes);
     }
+    report_limited_clones(resources, &constraints.locations, notes);
     colocate(&mut groups, &set_of, &constraints.colocations, notes);
     let rest = resources
         .all
@@ -124,7 +125,7 @@ fn advise_witnesses(idle: &[&String], cluster: &Cluster<'_>, group: &Table, note
             "{node} may hold no address, but a ban does not last for ever. If it is only there to \
              vote, make it a witness instead, before you first start vipd: change its [[node]] to \
              [[witness]], keep only `name` and `address` there, and remove it from `priorities`. On \
-             {node}, run `systemctl enable --now vipd-witness` in place of vipd"
+             {node}, run `systemctl enable --now vipd-witness` in place of vipd, and skip its bans"
         );
         notes.changed(&group.at, text);
     }
@@ -299,14 +300,43 @@ fn place(
             notes.changed(&group.at, text);
         }
     }
-    if primitives.iter().any(|p| {
-        p.meta.get("target-role") == Some("Stopped")
-            || p.meta.get("is-managed").is_some_and(|v| !is_true(v))
-    }) {
+    if primitives.iter().copied().any(is_at_rest) {
         notes.changed(
             &group.at,
             format!("{name}: it is stopped or unmanaged in Pacemaker, but vipd serves it"),
         );
+    }
+}
+
+/// Whether Pacemaker does not start a primitive.
+fn is_at_rest(primitive: &Primitive<'_>) -> bool {
+    let role = primitive.meta.get("target-role");
+    role.is_some_and(|role| role.eq_ignore_ascii_case("stopped"))
+        || primitive.meta.get("is-managed").is_some_and(|value| !is_true(value))
+}
+
+/// Reports the clones that Pacemaker did not run on every host, because they now run there.
+fn report_limited_clones(resources: &Resources<'_>, locations: &[Location<'_>], notes: &mut Notes) {
+    let runs_everywhere = |resource: &Resource<'_>| {
+        let has_service = resource.primitives.iter().any(|p| matches!(p.kind, Kind::Service(_)));
+        resource.is_clone && has_service && resource.obstacle().is_none()
+    };
+
+    for clone in resources.all.iter().filter(|resource| runs_everywhere(resource)) {
+        if clone.primitives.iter().any(is_at_rest) {
+            let text = "it is stopped or unmanaged in Pacemaker, but now runs on every host";
+            notes.changed(&clone.at, format!("{}: {text}", clone.id));
+        }
+    }
+
+    for Location { id, at, resource, condition, score } in locations {
+        let clone = &resources.all[*resource];
+        if *score == -INFINITY && runs_everywhere(clone) {
+            let hosts = if let Where::Node(name) = condition { name } else { "some hosts" };
+            let text =
+                format!("Pacemaker kept {} off {hosts}, but it now runs on every host", clone.id);
+            notes.changed(at, format!("{id}: {text}"));
+        }
     }
 }
 
