@@ -17,6 +17,7 @@ use crate::api::summary::{Level, Problem, Summary};
 use crate::daemon::kernel::gatekeeper;
 use crate::setup::instance;
 
+use super::mentions::{self, Use};
 use super::{Diagnosis, Verdict};
 
 /// Problems of vipd for which doctor has tests of its own.
@@ -67,8 +68,12 @@ fn keepalived(config: &Config) -> Option<Diagnosis> {
     }
     let path = Path::new("/etc/keepalived/keepalived.conf");
     let text = file::read_text(path, file::STATE).ok()?;
-    let ip =
-        virtual_address(config, &text).filter(|_| autostart::is_enabled("keepalived.service"))?;
+    let (found, ip) = worst_use(config, |ip| mentions::in_keepalived_file(ip, &text))
+        .filter(|_| autostart::is_enabled("keepalived.service"))?;
+    if found == Use::Unclear {
+        return Some(unclear(path, ip));
+    }
+
     let text =
         format!("keepalived starts at boot, and also has {ip}: then two hosts may answer clients");
     Some(Diagnosis::bad("network", text).fix("`systemctl disable keepalived`"))
@@ -223,9 +228,11 @@ fn arp(
 
 /// Whether another program configures a virtual address: then two hosts may answer for it.
 fn configured(config: &Config, path: &Path, text: &str) -> Option<Diagnosis> {
-    // A routing rule of networkd adds no address.
-    let lines: Vec<_> = text.lines().filter(|line| !line.starts_with("From=")).collect();
-    let found = virtual_address(config, &lines.join("\n"))?;
+    let (how, found) = worst_use(config, |ip| mentions::in_network_file(ip, path, text))?;
+    if how == Use::Unclear {
+        return Some(unclear(path, found));
+    }
+
     let text = format!(
         "{} adds {found} to this host even if another host serves it: two hosts may answer clients",
         path.display()
@@ -253,14 +260,22 @@ fn configured(config: &Config, path: &Path, text: &str) -> Option<Diagnosis> {
     Some(Diagnosis::bad("network", text).fix(fix))
 }
 
-/// A virtual address that a configuration file contains.
-fn virtual_address(config: &Config, text: &str) -> Option<IpAddr> {
-    let is_part = |c: char| c.is_ascii_hexdigit() || matches!(c, '.' | ':');
-    let lines = text.lines().filter(|line| !line.trim_start().starts_with(['#', ';', '!']));
-    let words: Vec<IpAddr> =
-        lines.flat_map(|l| l.split(|c| !is_part(c))).filter_map(|w| w.parse().ok()).collect();
-    let mut addresses = config.groups.iter().flat_map(|group| &group.addresses).map(|a| a.ip);
-    addresses.find(|ip| words.contains(ip))
+/// The virtual address that a file assigns, or else one that it may assign.
+fn worst_use(config: &Config, use_of: impl Fn(IpAddr) -> Option<Use>) -> Option<(Use, IpAddr)> {
+    let addresses = config.groups.iter().flat_map(|group| &group.addresses).map(|a| a.ip);
+    let uses = addresses.filter_map(|ip| Some((use_of(ip)?, ip)));
+    // Of equal ones, this finds the first.
+    uses.filter(|(how, _)| *how > Use::Refers).rev().max_by_key(|(how, _)| *how)
+}
+
+fn unclear(path: &Path, ip: IpAddr) -> Diagnosis {
+    let text = format!(
+        "{} mentions {ip}, and doctor cannot tell whether it adds the address to this host. If it \
+         does, two hosts may answer clients",
+        path.display()
+    );
+    let fix = "read that file, and take the address out only if it is added there";
+    Diagnosis::new("network", Verdict::Note, text).fix(fix)
 }
 
 /// Whether a proxy starts on a host that does not have the addresses.
@@ -344,6 +359,17 @@ mod tests {
         );
         assert_eq!(result("address 192.168.34.132/24\n# 192.168.34.85\n"), None);
         assert_eq!(result("address 192.168.34.8\naddress 1.192.168.34.85"), None);
+    }
+
+    #[test]
+    fn only_an_assignment_of_the_address_is_an_error() {
+        let (config, _) = parse(FILE).unwrap();
+        let verdict = |text: &str| {
+            configured(&config, Path::new("/etc/network/interfaces"), text).map(|r| r.verdict)
+        };
+        assert_eq!(verdict("address 192.168.34.85/24"), Some(Verdict::Error));
+        assert_eq!(verdict("dns-nameservers 192.168.34.85\ngateway 192.168.34.85"), None);
+        assert_eq!(verdict("up /etc/prepare 192.168.34.85"), Some(Verdict::Note));
     }
 
     #[test]

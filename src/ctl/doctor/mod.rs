@@ -5,6 +5,7 @@ pub(super) mod confinement;
 mod drain;
 mod host;
 mod lease;
+mod mentions;
 mod network;
 pub(super) mod new_checks;
 mod pair;
