@@ -21,7 +21,6 @@
         deb: /var/cache/vipd.deb
         # An older vipd.deb rolls back.
         allow_downgrade: true
-        install_recommends: true
       # An upgrade restarts vipd, so the hosts take turns.
       throttle: 1
 
@@ -37,14 +36,16 @@
       diff: false
       notify: Reload vipd
 
+    # The URL of a webhook is a secret. To protect it here too, run `ansible-vault encrypt vipd.toml`.
     - name: Write the configuration
       ansible.builtin.copy:
         src: vipd.toml
         dest: /etc/vipd/vipd.toml
         owner: root
-        group: root
-        mode: "0644"
+        group: vipd
+        mode: "0640"
         validate: vipctl check %s
+      diff: false
       notify: Reload vipd
 
     - name: Start vipd

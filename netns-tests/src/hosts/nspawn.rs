@@ -229,7 +229,11 @@ impl Rootfs {
         Self::ensure_release(DEBIAN_13)?.extend(engines::ROOT, engines::PACKAGES, &finish)
     }
 
-    fn extend(&self, name: &'static str, packages: &str, finish: &str) -> Result<Self, Error> {
+    /// This root file system with more, as in [`Rootfs::ensure_with`].
+    ///
+    /// # Errors
+    /// As [`Rootfs::ensure_stack`].
+    pub fn extend(&self, name: &'static str, packages: &str, finish: &str) -> Result<Self, Error> {
         let extended = Self { name, ..self.clone() };
         let _one_at_a_time = lock(&extended.base.join(format!("lock-{name}")))?;
         if !extended.path().exists() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use netns_tests::cluster::printed;
 use netns_tests::guide::{self, document};
-use netns_tests::nspawn::Host as Machine;
+use netns_tests::nspawn::{Host as Machine, Rootfs};
 use netns_tests::{Error, Host, Lab, Result, http, pause, side_by_side, wait_until};
 
 use super::unfriendly;
@@ -66,7 +66,16 @@ struct Play {
 impl Pair {
     /// Each host first runs its script of `setups`.
     fn start(label: &str, setups: [&str; 2], preference: Preference) -> Result<Self> {
-        let (rootfs, lab) = (unfriendly::root(), Lab::new(label)?);
+        Self::start_from(&unfriendly::root(), label, setups, preference)
+    }
+
+    fn start_from(
+        rootfs: &Rootfs,
+        label: &str,
+        setups: [&str; 2],
+        preference: Preference,
+    ) -> Result<Self> {
+        let lab = Lab::new(label)?;
         let package = guide::package(lab.dir());
         let hosts = vec![
             lab.host("web1", &["192.168.34.132/24"])?,
@@ -75,14 +84,16 @@ impl Pair {
         let client = lab.host("client", &["192.168.34.10/24"])?;
 
         let machines = side_by_side(hosts.iter().zip(setups), |(host, setup)| {
-            let machine = unfriendly::boot(&rootfs, host, &package);
+            let machine = unfriendly::boot(rootfs, host, &package);
             unfriendly::allow_root_ssh(&machine);
             machine.sh("dpkg -i /home/admin/*.deb; ufw allow 8112; ufw allow to 224.0.0.18");
+            // The hosts reach no mirror, so their upgrade finds nothing to do.
+            machine.sh(": >/etc/apt/sources.list");
             machine.sh(setup);
             machine
         });
         let netns = format!("/run/netns/{}", client.namespace());
-        let controller = Machine::boot_from(&rootfs, client.name(), Some(&netns)).expect("a host");
+        let controller = Machine::boot_from(rootfs, client.name(), Some(&netns)).expect("a host");
         unfriendly::allow_root_ssh(&controller);
 
         let pair = Self { machines, controller, hosts, client, _lab: lab };
@@ -153,10 +164,10 @@ impl Pair {
         for (path, text) in [("/root/patch.yml", playbook), ("/root/inventory.ini", &inventory)] {
             self.controller.write(path, text.as_bytes(), 0o644).expect("a file");
         }
-        // The hosts reach no mirror. ssh tries every second, so the play goes on as early as it can.
+        // ssh tries every second, so the play goes on as early as it can.
         self.controller.sh(&format!(
             "systemd-run --uid root -E LC_ALL=C.UTF-8 --working-directory /root sh -c \
-             'ansible-playbook -i inventory.ini patch.yml --skip-tags upgrade \
+             'ansible-playbook -i inventory.ini patch.yml \
              --ssh-common-args=-oConnectionAttempts=60 >output 2>&1; echo $? >ended; mv ended {PLAY_RESULT}'"
         ));
 
@@ -242,4 +253,17 @@ fn a_slow_application_only_delays_the_play() -> Result {
 #[test]
 fn a_slow_application_of_the_preferred_host_only_delays_the_play() -> Result {
     slow_application_delays_the_play(Preference::Web1)
+}
+
+#[test]
+fn the_play_works_with_the_ansible_of_debian_13() -> Result {
+    let rootfs = unfriendly::root_of_debian_13();
+    let mut pair = Pair::start_from(&rootfs, "patch-13", ["true"; 2], Preference::None)?;
+
+    let play = pair.play(&document("conf/ansible/patch.yml"))?;
+
+    play.assert_all_were_served();
+    assert!(play.is_green);
+    assert_eq!(play.reboots, [WEB1, WEB2]);
+    Ok(())
 }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use netns_tests::guide::{self, block, blocks, document};
-use netns_tests::nspawn::Host as Machine;
+use netns_tests::nspawn::{Host as Machine, Rootfs};
 use netns_tests::{Host, Lab, Result, Watch, http, side_by_side, wait_until};
 
 use super::unfriendly::{self, open_firewall, type_line};
@@ -21,7 +21,11 @@ struct WebServers {
 
 impl WebServers {
     fn boot(label: &str, count: u8) -> Result<Self> {
-        let (rootfs, lab, watch) = (unfriendly::root(), Lab::new(label)?, Watch::new());
+        Self::boot_from(&unfriendly::root(), label, count)
+    }
+
+    fn boot_from(rootfs: &Rootfs, label: &str, count: u8) -> Result<Self> {
+        let (lab, watch) = (Lab::new(label)?, Watch::new());
         let package = guide::package(lab.dir());
         let mut hosts = Vec::new();
         for n in 1..=count {
@@ -29,7 +33,7 @@ impl WebServers {
             watch.follow(&host)?;
             hosts.push(host);
         }
-        let machines = side_by_side(hosts.iter(), |host| unfriendly::boot(&rootfs, host, &package));
+        let machines = side_by_side(hosts.iter(), |host| unfriendly::boot(rootfs, host, &package));
         let client = lab.host("client", &["192.168.34.10/24"])?;
         Ok(Self { machines, client, watch, _lab: lab })
     }
@@ -222,12 +226,22 @@ fn a_second_init_is_refused_and_a_renamed_host_serves_unless_it_is_a_clone() -> 
 
 #[test]
 fn the_playbook_sets_up_two_hosts_and_changes_nothing_the_second_time() -> Result {
-    let pair = WebServers::boot("ansible", 2)?;
+    playbook_sets_up_two_hosts(&unfriendly::root(), "core 2.14")
+}
+
+#[test]
+fn the_playbook_works_with_the_ansible_of_debian_13() -> Result {
+    playbook_sets_up_two_hosts(&unfriendly::root_of_debian_13(), "core 2.19")
+}
+
+fn playbook_sets_up_two_hosts(rootfs: &Rootfs, version: &str) -> Result {
+    let pair = WebServers::boot_from(rootfs, "ansible", 2)?;
     for machine in &pair.machines {
         unfriendly::allow_root_ssh(machine);
         machine.sh("cp /home/admin/*.deb /root/; ufw disable");
     }
     let controller = &pair.machines[0];
+    assert!(run(controller, "ansible --version").contains(version));
     controller.sh("echo 'password of the test' >/root/.vault-password");
     let page = blocks(&document("docs/guides/hosts.md"), "## Ansible");
     run(controller, &block(&page, "console files"));
@@ -239,5 +253,29 @@ fn the_playbook_sets_up_two_hosts_and_changes_nothing_the_second_time() -> Resul
     let second = run(controller, &block(&page, "console play"));
     assert_eq!(second.matches("changed=0").count(), 2, "{second}");
     assert_eq!(pair.holder()?, holder);
+
+    playbook_hides_a_webhook(&pair, &block(&page, "console play"));
+    assert_eq!(pair.holder()?, holder);
     Ok(())
+}
+
+/// Neither the token nor the cluster key is left where an ordinary user can read it.
+fn playbook_hides_a_webhook(pair: &WebServers, play: &str) {
+    const TOKEN: &str = "quince-0815-medlar";
+    let controller = &pair.machines[0];
+    let hook = format!("[[hook]]\nurl = 'http://127.0.0.1:9/hooks/{TOKEN}'\non = ['alert']");
+    controller.sh(&format!("echo \"{hook}\" >>/root/vipd.toml"));
+    run(controller, "ansible-vault encrypt --vault-password-file ~/.vault-password vipd.toml");
+
+    let printed = run(controller, &format!("{} --diff", play.trim_end()));
+    assert!(!printed.contains(TOKEN), "{printed}");
+
+    for machine in &pair.machines {
+        machine.sh(&format!("grep -q {TOKEN} /etc/vipd/vipd.toml; vipctl check"));
+        let readable = machine.sh(&format!(
+            "runuser -u admin -- grep -rlsF -D skip -e {TOKEN} -e \"$(head -n1 /etc/vipd/secret)\" \
+             /etc /tmp /var/tmp /var/log /var/lib/vipd /run/vipd* /home /root || true"
+        ));
+        assert_eq!(readable, "");
+    }
 }

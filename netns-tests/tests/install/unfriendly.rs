@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use netns_tests::Host;
-use netns_tests::nspawn::{Host as Machine, Rootfs, TRUST_SSH};
+use netns_tests::nspawn::{DEBIAN_13, Host as Machine, Rootfs, TRUST_SSH};
 
 const PACKAGES: &str = "nginx openssh-server openssl python3-apt ansible-core sudo ufw dbus-broker";
 const FINISH: &str = r#"
@@ -23,7 +23,13 @@ pub(super) fn root() -> Rootfs {
         .expect("a root file system")
 }
 
-/// The same with a dnsmasq that knows `example.com`.
+/// The same with Debian 13, whose ansible-core is 2.19 instead of 2.14.
+pub(super) fn root_of_debian_13() -> Rootfs {
+    let plain = Rootfs::ensure_release(DEBIAN_13).expect("a root file system");
+    plain.extend("web-trixie-1", PACKAGES, &[TRUST_SSH, FINISH].concat()).expect("its packages")
+}
+
+/// Debian 12 with a dnsmasq that knows `example.com`.
 pub(super) fn root_with_dns() -> Rootfs {
     let zone = r#"echo address=/example.com/192.0.2.1 >"$root/etc/dnsmasq.d/example""#;
     let packages = format!("{PACKAGES} dnsmasq bind9-host");
