@@ -13,6 +13,9 @@ use super::{Name, Words, error, info, warn};
 
 const MAY_TAKE_OVER: &str =
     "If it served, another host can now take over, and its clients must reconnect";
+/// Some agents report a suspended machine as off.
+const NO_RESUME: &str = "If it is a suspended virtual machine, discard its saved state first, or it \
+    serves beside the new holder";
 const BLOCKED: &str = "With `lease+fence`, no host takes over its clients until it is off";
 const FIND_CAUSE: &str = "When it is back, run `journalctl -b -1 -e` there to see why it failed";
 
@@ -72,7 +75,7 @@ impl Fencing<'_> {
                     ),
                 },
                 MAY_TAKE_OVER,
-                "Switch it on again when it is repaired",
+                format!("Switch it on again when it is repaired. {NO_RESUME}"),
             ),
             Self::ConfirmationRefused => warn(
                 Name::FenceRefused,
@@ -84,7 +87,10 @@ impl Fencing<'_> {
                 Name::FenceFoundOff,
                 format!("{node} has no power according to its fence device"),
                 MAY_TAKE_OVER,
-                "Check its power supply and the log of that device, then switch it on",
+                format!(
+                    "Check its power supply and the log of that device, then switch it on. \
+                     {NO_RESUME}"
+                ),
             ),
             Self::ReturnedTooLate => warn(
                 Name::FenceRunning,
