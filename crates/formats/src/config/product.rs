@@ -59,7 +59,8 @@ impl Product {
                  clients. In TCP mode, limit their age in the client's pool"
             }
             Self::Nginx => {
-                "give nginx a `keepalive_time` and a `keepalive_timeout` below the time of the drain"
+                "give nginx a `keepalive_time` and a `keepalive_timeout` below the time of the \
+                 drain. Before nginx 1.19.10, lower `keepalive_requests` in place of the first"
             }
             Self::Apache => "lower Apache's `MaxKeepAliveRequests` and `KeepAliveTimeout`",
             Self::Pooler => "set `client_idle_timeout`, or limit their age in the client's pool",
