@@ -21,6 +21,7 @@ use crate::preflight::{self, programs};
 use super::failure::{Failure, cannot_write};
 use super::init::own;
 use super::keygen::give_to_daemon;
+use super::node::{make_directory, store_config};
 use super::terminal::{json, print, stdout_color};
 
 /// Where packages and `make install` put keepalived.
@@ -166,7 +167,7 @@ fn write(dir: &Path, file: &Path, made: &Import, replace: bool) -> Result<(), Fa
         }
         fs::rename(path, format!("{shown}.old")).map_err(|e| cannot_write(path, &e))?;
     }
-    fs::create_dir_all(dir).map_err(|e| cannot_write(dir, &e))?;
+    make_directory(file).map_err(|e| cannot_write(dir, &e))?;
     for new in &made.files {
         let path = Path::new(&new.path);
         match &new.content {
@@ -180,7 +181,7 @@ fn write(dir: &Path, file: &Path, made: &Import, replace: bool) -> Result<(), Fa
         }
         give_to_daemon(path)?;
     }
-    fs::write(file, &made.toml).map_err(|e| cannot_write(file, &e))
+    store_config(file, &made.toml).map_err(|e| cannot_write(file, &e))
 }
 
 /// An error if root would run the copy of a script that another user of this host can change.
@@ -237,6 +238,10 @@ fn report(common: &Common, file: &Path, made: Import) -> Result<u8, Failure> {
         && file.parent() != Some(Path::new("/etc/vipd"))
     {
         out += "if you copy the files to another directory, correct their paths in vipd.toml\n";
+    }
+    if !steps.is_empty() {
+        out += "\nType the following commands in a shell of root (`sudo -i`). A file that they read is \
+                only on this host, so first copy it to the same path on the host that needs it.\n";
     }
     for Step { text, commands } in steps {
         let _ = writeln!(out, "\n{text}:\n  {}", commands.join("\n  "));

@@ -60,6 +60,10 @@ impl List {
         let shown = path.display();
         match trust::check_file(path, &[]).map(|_| file::read_text(path, LONGEST)) {
             Ok(Ok(text)) => self.add_text(path, &text),
+            // A strict umask has hidden it from vipd.
+            Ok(Err(error)) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+                self.add_flaw(format!("{shown} cannot be read: run `chmod 644 {shown}` first"));
+            }
             Ok(Err(error)) => self.add_flaw(format!("{shown} cannot be read: {error}")),
             Err(Distrust::Missing(_)) => {}
             Err(why) => self.add_flaw(format!("{shown} is ignored, because of {why}")),
