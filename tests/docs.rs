@@ -20,12 +20,12 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn read(path: impl AsRef<Path>) -> String {
+pub(crate) fn read(path: impl AsRef<Path>) -> String {
     let path = root().join(path);
     fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
-fn files(dir: &str, suffix: &str) -> Vec<PathBuf> {
+pub(crate) fn files(dir: &str, suffix: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut todo = vec![root().join(dir)];
     while let Some(dir) = todo.pop() {
@@ -57,7 +57,7 @@ fn documents() -> BTreeMap<String, String> {
 // ---- names of counters ----
 
 /// The shipped code of a source file on one line, without comments, tests and line breaks.
-fn code(source: &str) -> String {
+pub(crate) fn code(source: &str) -> String {
     // `#[cfg(test)] mod name;` declares tests in another file, and shipped code may follow.
     let is_declaration = |at: usize| source[at..].lines().nth(1).is_some_and(|l| l.ends_with(';'));
     let tests = source.match_indices("#[cfg(test)]").find(|(at, _)| !is_declaration(*at));

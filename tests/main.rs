@@ -10,6 +10,7 @@ mod fake;
 mod namespace;
 mod scratch;
 
+mod advice;
 mod api;
 mod config;
 mod docs;

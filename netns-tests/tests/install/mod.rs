@@ -6,6 +6,7 @@ mod containers;
 mod distributions;
 mod documents;
 mod engines;
+mod imported;
 mod kernels;
 mod migrate;
 mod package;
