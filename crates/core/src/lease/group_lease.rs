@@ -444,12 +444,11 @@ impl GroupLease {
     /// How many live candidates have a better rank than this node; `others` are the candidates with
     /// their ranks.
     pub(super) fn candidates_before(
-        &self,
-        me: VoterIx,
+        (me, rank): (VoterIx, Rank),
         others: impl Iterator<Item = (VoterIx, Rank)>,
         last: Option<Grant>,
     ) -> u32 {
-        let own = (self.candidate.rank, Reverse(me));
+        let own = (rank, Reverse(me));
         let before = |(voter, rank): &(VoterIx, Rank)| {
             // A node that let its lease end does not delay the others.
             last.is_none_or(|g| g.to != *voter) && (*rank, Reverse(*voter)) > own

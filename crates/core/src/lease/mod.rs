@@ -751,7 +751,13 @@ impl Lease {
     fn request_at(&self, now: Instant, group: LeaseKey, group_lease: &GroupLease) -> Instant {
         let others = self.candidates(now, group).map(|(voter, rank, _)| (voter, rank));
         let last = self.last_vote(group);
-        let mut position = group_lease.candidates_before(self.me, others, last);
+
+        // A report has only a part of the rank. Candidates that judged themselves by more than that could
+        // all take the same turn, and split the votes again and again.
+        let own = group_lease.candidate.rank;
+        let as_reported =
+            self.rank(now, group, self.me, own.effective()).with_conflicts(own.conflicts().into());
+        let mut position = GroupLease::candidates_before((self.me, as_reported), others, last);
         let mut defers_until = None;
         match self.first_chance(now, group_lease) {
             Some((node, _)) if node == self.me => position = 0,
