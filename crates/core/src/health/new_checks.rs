@@ -26,13 +26,18 @@ impl NewChecks {
         fails: impl Fn(&str) -> bool,
     ) {
         let before = std::mem::take(&mut self.0);
+        // An outage does not end because somebody edits or renames the check that shows it.
+        let shows_outage = |name: &str| !before.contains_key(name) && fails(name);
+        let is_gone = |name: &str| new.checks.iter().all(|check| check.name != name);
+        let may_be_renamed =
+            old.checks.iter().any(|check| is_gone(&check.name) && shows_outage(&check.name));
+
         for check in &new.checks {
             let name = &check.name;
             let new_since = before.get(name).copied();
-            // An outage does not end because somebody edits the check that shows it.
-            let shows_outage = new_since.is_none() && fails(name);
+            let is_trusted = shows_outage(name) || may_be_renamed;
 
-            if !old.checks.contains(check) && !shows_outage {
+            if !old.checks.contains(check) && !is_trusted {
                 self.0.insert(name.clone(), now);
             } else if let Some(since) = new_since {
                 self.0.insert(name.clone(), since);

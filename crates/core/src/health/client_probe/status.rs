@@ -38,13 +38,12 @@ impl ClientProbe {
 
         // An overload explains the silence better than a firewall does.
         let is_overload = status.conditions.iter().any(|c| c.name.meaning().about == About::Load);
-        // The firewalls of all hosts may admit only the clients, as for a CDN.
-        let is_closed_on = |node: &str| {
-            let reply =
-                probe.zip(port).and_then(|(of, port)| of.comparison.reply(name_hash(node), port));
-            reply == Some(Reply::Nothing)
-        };
-        let is_unexplained = has_clients && !is_overload && !backups.clone().all(is_closed_on);
+        // The firewalls of all hosts may admit only the clients, as for a CDN. A backup that is away shows nothing.
+        let reply_of = |node: &str| probe?.comparison.reply(name_hash(node), port?);
+        let mut replies = backups.clone().filter_map(reply_of).peekable();
+        let is_closed_everywhere =
+            replies.peek().is_some() && replies.all(|reply| reply == Reply::Nothing);
+        let is_unexplained = has_clients && !is_overload && !is_closed_everywhere;
 
         status.probes = backups
             .map(|node| {

@@ -10,7 +10,7 @@ use vipd_formats::wire::peer::name_hash;
 
 use crate::commands::rollout::witness::heard_nodes;
 use crate::monitoring::status::moves::Move;
-use crate::monitoring::status::{Cause, Name, Role};
+use crate::monitoring::status::{Cause, Name, Role, Severity};
 use crate::monitoring::verdict::{HostState, State};
 use crate::node::event::notice::Notice;
 
@@ -123,6 +123,9 @@ pub(super) struct Incident {
     cut_off: CutOffAlarm,
     #[serde(default)]
     start: Start,
+    /// Whether checks of this host have failed without a break since before an operator kept it from serving.
+    #[serde(default)]
+    pub(super) has_failed_in_service: bool,
 }
 
 /// The alarm for the time in which this host cannot know whether clients are served.
@@ -168,6 +171,9 @@ impl Incident {
             self.moves_from = poll.now;
         }
         self.alarms.retain(|(_, at)| poll.now < *at + FLAP_WINDOW);
+        self.has_failed_in_service = poll
+            .failing_checks()
+            .any(|check| poll.has_failed_in_service || check.severity >= Severity::Warn);
         self.follow_concerns(poll);
 
         // A move that this host has missed is left to the others. Its own is news if a client turns up.
@@ -186,7 +192,7 @@ impl Incident {
             (Sight::Clear, None) if poll.group.state == State::NotServed => None,
             (Sight::Clear, None) => self.while_served(poll, verdict),
         };
-        let found = found.and_then(|(news, since)| Some((self.damp(poll.now, news)?, since)));
+        let found = found.and_then(|(news, since)| Some((self.damp(poll, news)?, since)));
         let (news, since) =
             found.or_else(|| self.long_outage(poll, verdict)).or_else(|| self.summary(poll.now))?;
 
@@ -315,7 +321,8 @@ impl Incident {
 
         let ends_with_outage =
             open.is_down || open.served_at.is_some_and(|at| poll.now < at + CALM);
-        for (concern, _) in before {
+        // Before 0.7.0, a concern was stored without its host, so its end cannot be put into words.
+        for (concern, _) in before.into_iter().filter(|(concern, _)| !concern.host.is_empty()) {
             let key = concern.key();
             if open.told.contains(&key) && !open.repairs.contains(&key) && !ends_with_outage {
                 open.repairs.add(poll.now, concern);
@@ -527,7 +534,8 @@ impl Incident {
     }
 
     /// Holds back an alarm that keeps repeating, and the end of an outage that nobody has heard of.
-    fn damp<'a>(&mut self, now: Instant, news: News<'a>) -> Option<News<'a>> {
+    fn damp<'a>(&mut self, poll: &Poll<'_>, news: News<'a>) -> Option<News<'a>> {
+        let now = poll.now;
         let alarm = match &news {
             News::Served { .. } => return self.end_outage().then_some(news),
             News::Resolved { .. } | News::Restarted { .. } => {
@@ -537,6 +545,8 @@ impl Incident {
             News::NewPrimary(_) | News::Repaired(_) | News::Settled | News::Flapping { .. } => {
                 return Some(news);
             }
+            // Typos must not use up the warnings for a host.
+            News::Warning(_) if poll.group.new_failing_check.is_some() => return Some(news),
             News::Down | News::CutOff | News::Failover(_) => (news.kind(), None),
             News::Warning(all) => (Kind::Warning, Some(name_hash(&all[0].key()))),
         };

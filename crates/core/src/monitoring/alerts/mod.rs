@@ -36,12 +36,12 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use vipd_formats::config::{Config, Hook, HookKind};
+use vipd_formats::config::{Config, EffectKind, Hook, HookKind};
 use vipd_formats::types::{Family, Instant};
 use vipd_formats::wire::peer::fact::Fact;
 
 use crate::monitoring::message::row::About;
-use crate::monitoring::status::{GroupStatus, Name, Note, Severity, Status};
+use crate::monitoring::status::{Condition, GroupStatus, Name, Note, Severity, Status};
 use crate::monitoring::verdict::{Group, Problem, Summary};
 use crate::node::event::notice::Notice;
 
@@ -94,13 +94,47 @@ struct Poll<'a> {
     details: &'a GroupStatus,
     /// Whether the group goes where the primary of a database is.
     follows_primary: bool,
+    /// See [`Incident::has_failed_in_service`].
+    has_failed_in_service: bool,
 }
 
 impl<'p> Poll<'p> {
+    fn of(
+        status: &'p Status,
+        summary: &'p Summary,
+        group: &'p Group,
+        details: &'p GroupStatus,
+    ) -> Self {
+        let now = status.now;
+        Self {
+            now,
+            status,
+            summary,
+            group,
+            details,
+            follows_primary: false,
+            has_failed_in_service: false,
+        }
+    }
+
+    fn failing_checks(&self) -> impl Iterator<Item = &'p Condition> + use<'p> {
+        self.details.conditions.iter().filter(|condition| condition.name == Name::CheckFailing)
+    }
+
     /// A check that fails on this host, and is no warning only because an operator keeps the host from serving.
+    /// A check of the service that has failed only since then shows the operator's work.
     fn excused_failure(&self) -> Option<&'p str> {
-        let mut failing = self.details.conditions.iter().filter(|c| c.name == Name::CheckFailing);
-        failing.find(|condition| condition.severity < Severity::Warn)?.text.split(". ").next()
+        let only_warns = |condition: &Condition| {
+            let mut checks = self.details.checks.iter();
+            checks.any(|check| {
+                check.effect == EffectKind::Warn && condition.subject.as_ref() == Some(&check.name)
+            })
+        };
+        let mut excused =
+            self.failing_checks().filter(|condition| condition.severity < Severity::Warn);
+        let failure =
+            excused.find(|condition| self.has_failed_in_service || only_warns(condition))?;
+        failure.text.split(". ").next()
     }
 
     /// The warnings that are no concern of this host, each with the host that has it.
@@ -179,11 +213,14 @@ impl Monitor {
                 continue;
             };
             let follows_primary = config.follows_primary(settings);
-            let (now, summary) = (status.now, &summary);
-            let poll = Poll { now, status, summary, group, details, follows_primary };
             let known = before.remove(&group.name);
             let (mut verdict, mut incident) =
                 known.unwrap_or_else(|| (LastingVerdict::default(), Incident::new(status.now)));
+            let poll = Poll {
+                follows_primary,
+                has_failed_in_service: incident.has_failed_in_service,
+                ..Poll::of(status, &summary, group, details)
+            };
 
             // A restart of vipd must not delay the alert for an outage that was there before.
             let is_too_early = is_starting && !verdict.has_seen_outage();
@@ -277,8 +314,7 @@ impl Monitor {
             let has_routers = !group.routers.is_empty()
                 || config.groups.iter().any(|g| g.name == group.name && !g.routers.is_empty());
             if !has_routers && let Some((verdict, incident)) = self.groups.get(&group.name) {
-                let (now, summary) = (status.now, &summary);
-                let poll = Poll { now, status, summary, group, details, follows_primary: false };
+                let poll = Poll::of(status, &summary, group, details);
                 alerts.extend(incident.alert_at_stop(&poll, verdict));
             }
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use vipd_formats::types::Instant;
 
-use crate::monitoring::status::Condition;
+use crate::monitoring::status::{Condition, Reported, Standing};
 
 use super::Poll;
 use super::concerns::Concern;
@@ -90,7 +90,10 @@ impl Repair {
             return true;
         }
         if self.concern.is_of_whole_host() {
-            return false;
+            // A holder is no concern, however unfit it is.
+            let standing = poll.group.standing.as_ref().and_then(Reported::known);
+            return poll.group.holder.as_ref() == Some(host)
+                && standing.is_some_and(Standing::is_unfit);
         }
 
         let left_with_it = |(_, since): &&(Concern, Instant)| {

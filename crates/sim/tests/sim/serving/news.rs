@@ -195,6 +195,11 @@ fn a_check_that_has_passed_once_shows_an_outage_also_after_an_edit() {
         story.apply_file(&(file + "timeout = '2s'\n"));
         story.expect(MINUTE, NOTHING);
         story.assert_state(State::NotServed, "check app fails there");
+
+        story.break_everywhere("shop", true);
+        story.apply_file(&(story.file.clone() + &APPLICATION.replace("app", "shop")));
+        story.expect(MINUTE, NOTHING);
+        story.assert_state(State::NotServed, "check shop fails there");
     }
 }
 
@@ -254,6 +259,13 @@ fn a_port_that_only_a_client_reaches_is_told_within_seconds_unless_every_host_ha
 
             if is_closed_everywhere {
                 story.expect(5 * MINUTE, NOTHING);
+                let backup = story.draw_backup();
+                story.shut_down(backup, 30 * S);
+                for _ in 0..60 {
+                    let client = ProbeEvent::NewClient(GroupId(0), [192, 0, 2, 9].into());
+                    story.world.step(holder, Event::ClientProbe(client));
+                    story.expect(2 * S, NOTHING);
+                }
             } else {
                 assert!(story.expect(12 * S, ["WARNING"]).contains("CLIENTS MAY GET NO ANSWER"));
                 story.assert_state(State::Warning, "CLIENTS MAY GET NO ANSWER");
@@ -284,4 +296,76 @@ fn a_holder_that_wakes_does_not_report_the_outage_from_before_its_pause() {
         let all = &story.receiver.received;
         assert!(!all.iter().any(|alert| alert.text.starts_with("DOWN")), "{delay}: {all:#?}");
     }
+}
+
+#[test]
+fn work_on_a_host_in_standby_withholds_no_all_clear() {
+    let mut story = start(1, file::usual(Shape::Three) + APPLICATION);
+    story.waived = &[Rule::Served, Rule::NoBetterHost, Rule::DownEnds];
+    let backup = story.draw_backup();
+    story.begin(Happening::Standby(backup), 20 * MINUTE);
+    story.expect(5 * S, NOTHING);
+    story.set_broken(backup, "app", true);
+    story.expect(MINUTE, NOTHING);
+
+    story.break_everywhere("app", true);
+    story.expect(20 * S, ["DOWN"]);
+    story.nodes().for_each(|node| story.set_broken(node, "app", node == backup));
+    story.expect(MINUTE, ["OK"]);
+}
+
+#[test]
+fn a_standby_is_no_all_clear_for_a_check_that_has_failed_before() {
+    let mut story = start(1, file::usual(Shape::Three) + APPLICATION);
+    let backup = story.draw_backup();
+    story.set_broken(backup, "app", true);
+    story.expect(MINUTE, ["WARNING"]);
+
+    story.begin(Happening::Standby(backup), 20 * MINUTE);
+    story.expect(2 * MINUTE, ["PARTLY REPAIRED"]);
+    story.set_broken(backup, "app", false);
+    story.expect(MINUTE, ["OK"]);
+}
+
+#[test]
+fn an_unhealthy_backup_is_not_repaired_by_taking_over() {
+    let mut story = started(&[Shape::Three]).next().unwrap();
+    story.waived = &[Rule::Served, Rule::NoBetterHost, Rule::DownEnds];
+    story.break_everywhere("app", true);
+    story.apply_file(&(story.file.clone() + APPLICATION));
+    story.expect(MINUTE, ["WARNING"]);
+
+    story.begin(Happening::PowerLoss(story.used()), 5 * MINUTE);
+    story.expect(3 * MINUTE, ["FAILOVER"]);
+}
+
+#[test]
+fn typos_do_not_use_up_the_warnings_for_a_backup() {
+    let mut story = started(&[Shape::Pair]).next().unwrap();
+    story.waived = &[Rule::Served, Rule::NoBetterHost, Rule::DownEnds];
+    let usual = story.file.clone();
+    story.break_everywhere("app", true);
+    for _ in 0..3 {
+        story.apply_file(&(usual.clone() + APPLICATION));
+        story.expect(50 * S, ["WARNING"]);
+        story.apply_file(&usual);
+        story.expect(30 * S, ["OK"]);
+    }
+
+    let backup = story.draw_backup();
+    story.begin(Happening::ProxyStopped(backup), 2 * MINUTE);
+    story.expect(MINUTE, ["WARNING"]);
+}
+
+#[test]
+fn backups_with_the_same_fault_do_not_split_the_votes() {
+    let mut story = start(1, file::usual(Shape::Three) + APPLICATION);
+    story.waived = &[Rule::Served, Rule::NoBetterHost, Rule::DownEnds];
+    story.break_everywhere("app", true);
+    story.run(MINUTE).unwrap();
+
+    let (holder, backup) = (story.used(), story.draw_backup());
+    story.begin(Happening::PowerLoss(holder), 5 * MINUTE);
+    story.run(4 * S).unwrap();
+    assert!(story.verdict(backup).holder.is_some_and(|name| name != story.world.name(holder)));
 }
