@@ -253,7 +253,9 @@ impl Queue {
                 }
                 self.failure = None;
             } else if alert.is_old_news(hook, status)
-                || (!is_owed && alert.was_sent_by_peer(hook, status))
+                || (!is_owed
+                    && alert.was_sent_by_peer(hook, status)
+                    && !self.has_denied(hook, &alert, status))
             {
                 self.record_standing(&alert);
                 self.failure = None;
@@ -263,6 +265,15 @@ impl Queue {
                 self.waiting.push_back(alert);
             }
         }
+    }
+
+    /// Whether the alert is DOWN, and this host has told of a failover since another one last sent that.
+    fn has_denied(&self, hook: &str, alert: &Alert, status: &Status) -> bool {
+        let own_failover =
+            self.receipts.get(&receipt(hook, &alert.group, Kind::Failover).to_string());
+        let down_of_peer = status.notices.latest(receipt(hook, &alert.group, Kind::Down));
+        let is_later = own_failover.zip(down_of_peer).is_some_and(|(own, theirs)| *own > theirs);
+        alert.kind == Kind::Down && is_later
     }
 
     /// Whether this host has lately delivered a warning, and no all-clear has followed.
