@@ -15,7 +15,8 @@ impl Config {
         let mut files: Vec<(&std::path::Path, Vec<IpAddr>)> = Vec::new();
         for (group, proxy) in self.groups.iter().filter_map(|g| Some((g, g.proxy.as_ref()?))) {
             let Some(path) = proxy.config.as_deref() else { continue };
-            let own = |ip: &IpAddr| group.addresses.iter().any(|a| a.ip == *ip);
+            let of_holder = || self.kept_together(group).flat_map(|partner| &partner.addresses);
+            let own = |ip: &IpAddr| of_holder().any(|a| a.ip == *ip);
             let absent = addresses.iter().copied().filter(|ip| match proxy.run {
                 Run::Always => true,
                 Run::Active => !own(ip),
@@ -390,6 +391,21 @@ fn words(line: &str, start: usize) -> Vec<(Span, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_proxy_on_the_holder_may_bind_the_addresses_that_move_with_its_group() {
+        let absent = |sync: &str| {
+            let file = format!(
+                "cluster = {{ name = 'lb' }}
+                [[node]]\nname = 'hap1'\naddress = '192.0.2.1'
+                [[group]]\nname = 'one'\nvrid = 85\naddresses = ['192.0.2.85/24']\n{sync}
+                proxy = {{ unit = 'haproxy.service', run = 'active' }}
+                [[group]]\nname = 'two'\nvrid = 86\naddresses = ['192.0.2.86/24']\n{sync}"
+            );
+            crate::config::parse(&file).unwrap().0.proxy_files().len()
+        };
+        assert_eq!((absent("sync = 'both'"), absent("")), (0, 1));
+    }
 
     #[test]
     fn the_sources_of_haproxy_are_found() {
