@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use vipd_formats::config::{Check, Hook, HookKind, Probe};
+use vipd_formats::config::{Check, Config, Hook, HookKind, Probe};
 use vipd_linux::system::file;
 
 /// Words that show a command which starts or stops services.
@@ -28,18 +28,18 @@ pub(super) struct Commands {
 
 impl Commands {
     pub(super) fn of_hook(hook: &Hook) -> Self {
-        match &hook.what {
-            HookKind::Run { argv, .. } => Self::read(argv, read_script),
-            HookKind::Post { .. } => Self::default(),
-        }
+        Self::read(hook_command(hook), read_script)
     }
 
     pub(super) fn of_check(check: &Check) -> Self {
-        if let Probe::Run { argv, .. } = &check.what {
-            Self::read(argv, read_script)
-        } else {
-            Self::default()
-        }
+        Self::read(check_command(check), read_script)
+    }
+
+    /// Those of all hooks and checks, with the scripts that `read` gives.
+    pub(super) fn of_file(config: &Config, read: impl Fn(&str) -> Option<String>) -> Vec<Self> {
+        let hooks = config.hooks.iter().map(hook_command);
+        let all = hooks.chain(config.checks.iter().map(check_command));
+        all.map(|argv| Self::read(argv, &read)).collect()
     }
 
     fn read(argv: &[String], read: impl Fn(&str) -> Option<String>) -> Self {
@@ -115,6 +115,14 @@ impl Commands {
     }
 }
 
+fn hook_command(hook: &Hook) -> &[String] {
+    if let HookKind::Run { argv, .. } = &hook.what { argv } else { &[] }
+}
+
+fn check_command(check: &Check) -> &[String] {
+    if let Probe::Run { argv, .. } = &check.what { argv } else { &[] }
+}
+
 fn simple_commands(script: &str) -> impl Iterator<Item = &str> {
     let code = script.lines().map(str::trim).filter(|line| !line.starts_with('#'));
     let code = code.map(|line| line.split(" #").next().unwrap_or(line));
@@ -134,7 +142,7 @@ fn may_be_own_script(path: &str) -> bool {
     path.starts_with('/') && !words(path).any(|word| MANAGERS.contains(&word))
 }
 
-fn read_script(path: &str) -> Option<String> {
+pub(super) fn read_script(path: &str) -> Option<String> {
     let text = file::read_text(Path::new(path), LONGEST).ok()?;
     let is_executable = nix::unistd::access(path, nix::unistd::AccessFlags::X_OK).is_ok();
     let has_suffix = Path::new(path).extension().is_some_and(|suffix| suffix == "sh");

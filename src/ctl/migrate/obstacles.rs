@@ -1,13 +1,17 @@
 //! Finds what has changed since the migration, so that keepalived would serve beside vipd, or not at all.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use vipd_formats::config::{Config, Group, Node, Run, Transport};
 
+use crate::ctl::doctor::service::Service;
+use crate::ctl::init::watch;
 use crate::ctl::peers::{Peers, Port};
 
-use super::commands::Commands;
-use super::units::Unit;
+use super::commands::{Commands, read_script};
+use super::record::Record;
+use super::units::{State, Unit};
 
 const ALL_AT_ONCE: &str =
     "stop vipd on all hosts, and then repeat this command on each with --force";
@@ -22,10 +26,10 @@ pub(super) struct Files<'a> {
 
 impl Files<'_> {
     /// Each obstacle, with the way to remove it.
-    pub(super) async fn obstacles(&self, is_vipd_running: bool) -> Vec<String> {
+    pub(super) async fn obstacles(&self, record: &Record, is_vipd_running: bool) -> Vec<String> {
         let mut found = self.of_hosts();
         found.extend(self.of_addresses());
-        found.extend(self.of_proxies().await);
+        found.extend(self.of_proxies(record).await);
         found.extend(self.of_ipv6().await);
 
         if self.installed.needs_lease() && !is_vipd_running {
@@ -107,13 +111,13 @@ impl Files<'_> {
         found
     }
 
-    /// The proxies that would not run without vipd.
-    async fn of_proxies(&self) -> Vec<String> {
+    /// The proxies that would not run with keepalived.
+    async fn of_proxies(&self, record: &Record) -> Vec<String> {
         let old = self.converted.on_host(self.host);
-        let hooks = old.hooks.iter().map(Commands::of_hook);
-        let scripts: Vec<_> = hooks.chain(old.checks.iter().map(Commands::of_check)).collect();
+        let scripts = Commands::of_file(&old, read_script);
+        let original = Commands::of_file(&old, |path| record.script(self.host, path));
 
-        let mut found = Vec::new();
+        let (mut found, mut units) = (Vec::new(), BTreeMap::new());
         for group in &self.installed.groups {
             let Some(proxy) = &group.proxy else { continue };
             let Some(unit) = proxy.unit() else {
@@ -125,9 +129,20 @@ impl Files<'_> {
                 continue;
             };
 
-            let is_disabled = Unit::read(unit).await.is_ok_and(|unit| unit.is_disabled);
-            let obstacle = without_starter(unit, proxy.run, is_disabled, &scripts);
-            found.extend(obstacle.filter(|text| !found.contains(text)));
+            units.insert(unit.to_owned(), proxy.run);
+        }
+
+        // The scripts may have been edited before the file got its `proxy`.
+        for Service { unit, .. } in watch::installed().await {
+            if original.iter().any(|script| script.starts(&unit)) {
+                units.entry(unit).or_insert(Run::Always);
+            }
+        }
+
+        for (name, run) in units {
+            // A test that cannot run has not failed.
+            let Ok(unit) = Unit::read(&name).await else { continue };
+            found.extend(without_starter(&name, run, &unit, &scripts));
         }
         found
     }
@@ -155,12 +170,7 @@ impl Files<'_> {
 }
 
 /// Why a unit would not run when keepalived, with these scripts, makes this host the holder.
-fn without_starter(
-    unit: &str,
-    run: Run,
-    is_disabled: bool,
-    scripts: &[Commands],
-) -> Option<String> {
+fn without_starter(unit: &str, run: Run, state: &Unit, scripts: &[Commands]) -> Option<String> {
     const PUT_BACK: &str = "Put the command that starts it back into keepalived's notify script";
     if scripts.iter().any(|script| script.starts(unit)) {
         return None;
@@ -177,10 +187,10 @@ fn without_starter(
              would be refused. {PUT_BACK}. If it never had one, remove `run = \"active\"` with `vipctl apply`, \
              and run `systemctl enable {unit}` on every host"
         ))
-    } else if is_disabled {
+    } else if state.is_disabled || state.state == State::Stopped {
         Some(format!(
-            "Only vipd starts {unit}, so clients would be refused after the next boot. Run `systemctl enable \
-             {unit}`"
+            "Nothing would start {unit}, so clients would be refused, at the latest after the next boot. Run \
+             `systemctl enable --now {unit}`"
         ))
     } else {
         None

@@ -1,17 +1,19 @@
 //! Judges an undo: keepalived must serve what vipd has served, and no second host may.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use vipd_formats::config::{Config, Group, Proxy};
+use futures_util::future::join_all;
+use vipd_formats::config::{Config, Group};
 use vipd_linux::check::neighbour::is_duplicate;
 use vipd_linux::net::local::is_here;
 use vipd_linux::system::clock;
 
-use crate::ctl::doctor::service::Service;
-use crate::ctl::init::own;
+use crate::ctl::doctor::service::{Service, takes_clients_of};
+use crate::ctl::init::{own, watch};
 use crate::ctl::peers::Port;
 
-use super::ports;
+use super::ports::MOST_PORTS;
 use super::ready::{
     ANSWER_TIME, LONGEST_OVERLAP, MOST_ASKED, PAUSE, START_TIME, answers, takeover_time,
 };
@@ -20,7 +22,7 @@ use super::units::{KEEPALIVED, State, Unit};
 /// What must work once keepalived runs.
 pub(super) struct Expected {
     addresses: Vec<Address>,
-    /// The ports of the proxies that vipd has managed.
+    /// The ports of the proxies that have answered.
     ports: Vec<SocketAddr>,
 }
 
@@ -80,9 +82,9 @@ impl Expected {
             }
         }
 
-        let mut ports = Vec::new();
-        for group in installed.groups.iter().take(MOST_ASKED) {
-            ports.extend(open_ports_of_proxy(group).await);
+        let (services, mut ports) = (watch::installed().await, Vec::new());
+        for ip in installed.groups.iter().take(MOST_ASKED).filter_map(first_address) {
+            ports.extend(open_ports(&services, ip).await);
         }
         Self { addresses, ports }
     }
@@ -139,11 +141,15 @@ fn first_address(group: &Group) -> Option<IpAddr> {
     group.addresses.iter().find(|address| !address.derived).map(|address| address.ip)
 }
 
-async fn open_ports_of_proxy(group: &Group) -> Vec<SocketAddr> {
-    let unit = group.proxy.as_ref().and_then(Proxy::unit);
-    let (Some(unit), Some(ip)) = (unit, first_address(group)) else { return Vec::new() };
-    let of_proxy = Service::named(unit).await.addresses(ip);
+/// The ports of these services that accept at `ip`. A service may run only on the holder.
+async fn open_ports(services: &[Service], ip: IpAddr) -> Vec<SocketAddr> {
+    let all = services.iter().flat_map(|service| service.addresses(ip));
+    let ports: BTreeSet<_> =
+        all.filter(|at| takes_clients_of(ip, *at)).map(|at| at.port()).collect();
 
-    let open = ports::answering(ip).await.into_iter().map(|port| port.at);
-    open.filter(|at| of_proxy.iter().any(|own| own.port() == at.port())).collect()
+    let ask = async |port| {
+        let at = SocketAddr::new(ip, port);
+        (Port::at(at).await == Port::Open).then_some(at)
+    };
+    join_all(ports.into_iter().take(MOST_PORTS).map(ask)).await.into_iter().flatten().collect()
 }

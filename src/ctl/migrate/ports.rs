@@ -11,7 +11,7 @@ use vipd_linux::net::sockdiag;
 use crate::ctl::peers::Port;
 
 /// Of each address, so many ports are tested.
-const MOST_PORTS: usize = 32;
+pub(super) const MOST_PORTS: usize = 32;
 /// Empty connections to ssh can get a host banned.
 const SSH: u16 = 22;
 /// From here on, the kernel picks ports at random, so they differ between the hosts.
@@ -23,7 +23,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// A port that has answered.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Answering {
-    pub(super) at: SocketAddr,
+    at: SocketAddr,
     /// Whether this host had the address.
     was_here: bool,
 }

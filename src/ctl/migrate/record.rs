@@ -97,6 +97,12 @@ impl Record {
         )))
     }
 
+    /// A script of a host, as the migration has read it.
+    pub(super) fn script(&self, host: &str, path: &str) -> Option<String> {
+        let bytes = self.answers.files.get(&format!("{host}:{path}"))?.as_ref().ok()?;
+        Some(String::from_utf8_lossy(bytes).into_owned())
+    }
+
     pub(super) fn bytes(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("a record has only string keys")
     }

@@ -45,6 +45,8 @@ struct Replaced {
     deletions: Vec<String>,
     /// A line for each script that must be read or edited.
     edits: Vec<String>,
+    /// Whether a hook starts or stops a proxy, which then may not run on a backup.
+    has_managed_proxy: bool,
 }
 
 /// The text for the user, which is empty if nothing is left to do.
@@ -166,7 +168,9 @@ impl Replaced {
         let place = format!("{} of the hook {name}", commands.place().unwrap_or("the command"));
         let is_of_package = hook.what.target().starts_with("/usr/lib/vipd/");
 
-        match units.iter().find(|unit| commands.manages(unit)) {
+        let managed = units.iter().find(|unit| commands.manages(unit));
+        self.has_managed_proxy |= managed.is_some();
+        match managed {
             Some(unit) if commands.is_only_about(unit) => {
                 self.deletions.push(format!("the hook {name}, which starts or stops {unit}"));
                 self.hooks.push(name.clone());
@@ -238,21 +242,13 @@ async fn steps(
     if !replaced.deletions.is_empty() {
         steps.push(with_list("Delete from it what these lines replace:", &replaced.deletions));
     }
-    steps.extend(unit_steps(served).await);
-    if !replaced.edits.is_empty() {
-        let text = "On every host, take the commands that start, stop or restart the proxy out of your \
-                    scripts, or they work against vipd. Keep a copy, because keepalived needs them if you \
-                    go back:";
-        steps.push(with_list(text, &replaced.edits));
-    }
-    steps.push(
-        "Run `sudo vipctl apply new.toml`, and then `sudo vipctl doctor` on each host.".to_owned(),
-    );
+    steps.extend(unit_steps(served, replaced).await);
+    steps.extend(last_steps(served, replaced));
 
     let units: BTreeSet<_> = served.iter().map(Served::unit).collect();
     let mut out = format!(
         "\nvipd does not restart {}, and only your own checks would notice a hang. These steps change \
-         that. The last one cuts the connections, and a pair serves nobody for about 4 s, so choose a quiet \
+         that. The `apply` cuts the connections, and a pair serves nobody for about 4 s, so do them all at a quiet \
          time. Leave out a group whose clients do not use the proxy.\n\n",
         Vec::from_iter(units).join(" and ")
     );
@@ -261,15 +257,33 @@ async fn steps(
     out
 }
 
-/// A proxy should start at boot, unless it runs only on the holder.
-async fn unit_steps(served: &[Served<'_>]) -> BTreeSet<String> {
+/// The scripts and the new file, in an order that never leaves a holder without its proxy.
+fn last_steps(served: &[Served<'_>], replaced: &Replaced) -> Vec<String> {
+    const EDIT: &str = "On every host, take the commands that start, stop or restart the proxy out of your \
+                        scripts, or they work against vipd. Keep a copy, because keepalived needs them if you \
+                        go back:";
+    let mut steps = vec!["Run `sudo vipctl apply new.toml`.".to_owned()];
+
+    if !replaced.edits.is_empty() {
+        // Until the new file is in force, only the scripts start such a proxy.
+        let runs_only_on_holder = served.iter().any(|one| one.run() == Run::Active);
+        let place = if runs_only_on_holder { steps.len() } else { 0 };
+        steps.insert(place, with_list(EDIT, &replaced.edits));
+    }
+
+    steps.push("Run `sudo vipctl doctor` on each host.".to_owned());
+    steps
+}
+
+/// A proxy should run and start at boot, unless it runs only on the holder.
+async fn unit_steps(served: &[Served<'_>], replaced: &Replaced) -> BTreeSet<String> {
     let mut steps = BTreeSet::new();
     for one in served {
         let name = one.unit();
         let is_disabled = Unit::read(name).await.is_ok_and(|unit| unit.is_disabled);
         let verb = match one.run() {
             Run::Active => "disable",
-            Run::Always if is_disabled => "enable",
+            Run::Always if is_disabled || replaced.has_managed_proxy => "enable --now",
             Run::Always => continue,
         };
         steps.insert(format!("On every host, run `sudo systemctl {verb} {name}`."));

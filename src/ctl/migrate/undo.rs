@@ -24,8 +24,9 @@ pub(super) async fn undo(common: &Common, args: &MigrateArgs) -> Result<u8, Fail
         say(common, "This host already runs keepalived, and not vipd.\n");
         return Ok(exit::OK);
     }
-    let converted = Record::read()?.and_then(|record| config::parse(&record.toml).ok());
-    let Some((converted, _)) = converted else {
+    let record = Record::read()?;
+    let converted = record.as_ref().and_then(|record| config::parse(&record.toml).ok());
+    let (Some(record), Some((converted, _))) = (record, converted) else {
         return Err(Failure::Other(format!(
             "there is no {}, so this host was not migrated by this command. Stop vipd on all hosts, and \
              then start keepalived on all of them",
@@ -37,7 +38,9 @@ pub(super) async fn undo(common: &Common, args: &MigrateArgs) -> Result<u8, Fail
     let installed = if is_running { file_in_force(common, args).await? } else { plan::installed() };
     let config = installed.as_ref().map_or(&converted, |(config, _)| config);
     if !args.force {
-        refuse_obstacles(&converted, config, is_running).await?;
+        let host = &cli::host_name().unwrap_or_default();
+        let files = Files { converted: &converted, installed: config, host };
+        refuse_obstacles(&files.obstacles(&record, is_running).await)?;
     }
 
     let leased = installed.as_ref().filter(|(config, _)| is_running && config.needs_lease());
@@ -110,13 +113,7 @@ async fn file_in_force(
     )))
 }
 
-async fn refuse_obstacles(
-    converted: &Config,
-    installed: &Config,
-    is_running: bool,
-) -> Result<(), Failure> {
-    let host = &cli::host_name().unwrap_or_default();
-    let found = Files { converted, installed, host }.obstacles(is_running).await;
+fn refuse_obstacles(found: &[String]) -> Result<(), Failure> {
     if found.is_empty() {
         return Ok(());
     }
@@ -150,7 +147,9 @@ async fn end_lease(common: &Common, args: &MigrateArgs, text: &str) -> Result<()
     let confirmed = MigrateArgs { yes: true, ..args.clone() };
     if apply(common, &confirmed, text, &plain).await? != exit::OK {
         return Err(Failure::Other(
-            "not all hosts have given up the lease, so vipd still runs here".to_owned(),
+            "not all hosts have given up the lease, so vipd still runs here. If a host has an edit, apply it \
+             there or take it out. In an emergency, stop vipd on all hosts, and repeat this command on each \
+             with --force".to_owned(),
         ));
     }
     wait_for(

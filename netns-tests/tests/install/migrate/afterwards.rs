@@ -236,12 +236,13 @@ fn the_way_back_needs_the_command_that_starts_the_proxy() -> Result {
 
     // hap1 is the backup, so its HAProxy does not run.
     let printed = scene.type_block(0, "console finish");
-    for step in ["systemctl enable haproxy.service", TAKE_OVER, "graceful = "] {
+    for step in ["systemctl enable --now haproxy.service", TAKE_OVER, "graceful = "] {
         assert!(printed.contains(step), "{step}: {printed}");
     }
     for machine in &scene.machines {
-        machine.sh(&format!("systemctl enable haproxy; sed -i.good /haproxy/d {TAKE_OVER}"));
+        machine.sh(&format!("systemctl enable --now haproxy; sed -i.good /haproxy/d {TAKE_OVER}"));
     }
+    scene.demand_refusal(0, "none seems to start it");
     assert!(!scene.apply(&pasted(&scene.file(0), &printed)).contains("warning"));
     scene.machines[0].sh("vipctl wait");
     scene.demand_refusal(0, "none seems to start it");
@@ -269,7 +270,7 @@ fn the_way_back_needs_a_proxy_that_runs_without_vipd() -> Result {
 
     scene.apply(&everywhere);
     scene.machines[0].sh("vipctl wait");
-    scene.demand_refusal(0, "systemctl enable haproxy.service");
+    scene.demand_refusal(0, "systemctl enable --now haproxy.service");
 
     for n in [0, 1] {
         scene.machines[n].sh("systemctl enable haproxy");
