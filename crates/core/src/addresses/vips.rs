@@ -772,7 +772,8 @@ impl Addresses {
 
     /// Holds an announcement back until [`Addresses::announce_as_confirmed`].
     pub(crate) fn announce_after_renewal(&mut self, now: Instant) {
-        self.rival_seen_at.get_or_insert(now);
+        // If the clock has stood still, a request that has this very time was sent before the pause.
+        self.rival_seen_at.get_or_insert(now + Duration::from_nanos(1));
     }
 
     pub(crate) fn rival_seen_at(&self) -> Option<Instant> {

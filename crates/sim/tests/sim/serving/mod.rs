@@ -239,6 +239,12 @@ fn a_restart_of_vipd_on_all_nodes_does_not_delay_the_alert_for_an_outage() {
     Story::new(2290).play(Story::any_scene).unwrap();
 }
 
+/// The holder's clock stops just as it has asked for a renewal, whose grants wait until it wakes.
+#[test]
+fn a_woken_holder_does_not_announce_on_grants_from_before_its_pause() {
+    Story::new(297).play(Story::any_scene).unwrap();
+}
+
 #[test]
 fn a_working_host_serves() {
     let Tally { played, excused } = search(150, Story::new, |story| story.play(Story::any_scene));
