@@ -477,7 +477,8 @@ impl Incident {
         let now = poll.now;
         // Without a lease, a backup also takes over when it is cut off itself.
         let may_be_cut_off = poll.details.lease.is_none() && moved.cause == Cause::HostSilent;
-        if may_be_cut_off && now < moved.since + PROBE_TIME {
+        let lacks_evidence = now < moved.since + PROBE_TIME || poll.details.evidence.is_isolated;
+        if may_be_cut_off && lacks_evidence {
             return None;
         }
         self.moves_from = now;
