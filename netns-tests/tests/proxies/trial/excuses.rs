@@ -53,14 +53,9 @@ pub(super) fn excuse(record: &Record, story: &Story, breach: &Breach) -> Option<
     };
     let has_failed_check = |host| has_had(host, FailCheck);
     let old_holder = record.holder_at(at.before(NEAR / 100));
-    // The port of the new holder was then closed before it had the address, and no host had a better one.
-    let has_left_ban = record
-        .planned_move_at(at)
-        .is_some_and(|planned| record.suffers(at, planned.from, &[BanHosts]));
-    let is_port_unseen =
-        (story.has(Feature::RateLimit) || has_had(holder, BanHosts) || has_left_ban)
-            && suffers(&[ClosePort])
-            && record.fails((VIP, first_ports(story)[0]).into(), &(at.before(NEAR)..at));
+    let is_port_unseen = (story.has(Feature::RateLimit) || has_had(holder, BanHosts))
+        && suffers(&[ClosePort])
+        && record.fails((VIP, first_ports(story)[0]).into(), &(at.before(NEAR)..at));
     let is_application_unwatched =
         suffers(&[LoseApplication]) && !story.has(Feature::ApplicationCheck);
 
@@ -92,6 +87,7 @@ pub(super) fn excuse(record: &Record, story: &Story, breach: &Breach) -> Option<
                     is_application_unwatched && (has_other_server || has_readers),
                 ),
                 (Excuse::PortUnseen, is_port_unseen),
+                (Excuse::PortNotCompared, has_moved_to_uncompared_port(record, story, at)),
                 (
                     Excuse::CheckFails,
                     (0..record.hosts).all(|host| host == holder || has_failed_check(host))
@@ -114,6 +110,7 @@ pub(super) fn excuse(record: &Record, story: &Story, breach: &Breach) -> Option<
                 (Excuse::ServerQueue, is_queue_unseen && suffers(&[Fill])),
                 (Excuse::OtherBackend, is_application_unwatched && is_loss_unseen),
                 (Excuse::PortUnseen, is_port_unseen),
+                (Excuse::PortNotCompared, has_moved_to_uncompared_port(record, story, at)),
             ]
         }
         Kind::TooBad => vec![(Excuse::CheckFails, has_failed_check(holder))],
@@ -123,15 +120,19 @@ pub(super) fn excuse(record: &Record, story: &Story, breach: &Breach) -> Option<
     excuses.into_iter().find(|(_, applies)| *applies).map(|(excuse, _)| excuse)
 }
 
-fn excuses_of_planned_move(record: &Record, story: &Story, at: Stamp) -> Vec<(Excuse, bool)> {
-    let Some(planned) = record.planned_move_at(at.before(NEAR / 5)) else { return Vec::new() };
-    let successor_suffers = |fault| record.suffers(at, record.holder_at(at), &[fault]);
-
+/// Whether a planned move has gone to a host with a closed port, which was closed between all hosts.
+fn has_moved_to_uncompared_port(record: &Record, story: &Story, at: Stamp) -> bool {
+    let Some(planned) = record.planned_move_at(at.before(NEAR / 5)) else { return false };
     let was_holder_silent = story.has(Feature::RateLimit)
         || record.suffers(planned.time.start, planned.from, &[BanHosts]);
+    was_holder_silent && record.suffers(at, record.holder_at(at), &[ClosePort])
+}
+
+fn excuses_of_planned_move(record: &Record, story: &Story, at: Stamp) -> Vec<(Excuse, bool)> {
+    let lacks_application = record.suffers(at, record.holder_at(at), &[LoseApplication]);
     let is_unchecked = story.has(Feature::StagingServer) && !story.has(Feature::ApplicationCheck);
     vec![
-        (Excuse::PortNotCompared, was_holder_silent && successor_suffers(ClosePort)),
-        (Excuse::ServerUnchecked, is_unchecked && successor_suffers(LoseApplication)),
+        (Excuse::PortNotCompared, has_moved_to_uncompared_port(record, story, at)),
+        (Excuse::ServerUnchecked, is_unchecked && lacks_application),
     ]
 }
