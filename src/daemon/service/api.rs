@@ -1,5 +1,7 @@
 //! Answers the requests of the API: each goes to the task that it concerns.
 
+use std::time::Duration;
+
 use vipd_core::commands::requests::decisions::{DecisionReport, DecisionRequest};
 use vipd_core::monitoring::hook::State;
 use vipd_core::monitoring::message;
@@ -70,10 +72,18 @@ impl Backend for Service {
 
     async fn begin_shutdown(&self) -> Result<ShutdownReport, ReloadError> {
         self.shutdown_ordered.notify_one();
-        let longest = self.shared.config().groups.iter().map(|group| group.graceful).max();
-        Ok(ShutdownReport {
-            seconds: longest.unwrap_or_default().min(LONGEST_IN_SHUTDOWN).as_secs(),
-        })
+
+        let mut times: Vec<_> =
+            self.shared.config().groups.iter().map(|group| group.graceful).collect();
+        // Without any drain, vipd may already be ending.
+        if let Ok(status) = self.shared.inbox.status().await {
+            let drains = status.groups.iter().filter_map(|group| group.drain.as_ref());
+            let own = drains.filter(|drain| drain.node == status.node);
+            times.extend(own.map(|drain| Duration::from_secs(drain.seconds_left.into())));
+        }
+
+        let longest = times.into_iter().max().unwrap_or_default();
+        Ok(ShutdownReport { seconds: longest.min(LONGEST_IN_SHUTDOWN).as_secs() })
     }
 
     async fn drill(&self, group: String) -> Result<String, ReloadError> {

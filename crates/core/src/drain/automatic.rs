@@ -82,7 +82,10 @@ impl Drains {
             };
 
             if let Some(progress) = self.latest.get_mut(&id).and_then(|own| own.progress.as_mut()) {
-                progress.ends_by = Some(ends_at);
+                // A drain that is under way keeps its time, which an operator may have ordered.
+                let latest_end =
+                    if group.is_draining() { began + LONGEST_IN_SHUTDOWN } else { ends_at };
+                progress.ends_by = Some(latest_end);
             }
             step.host.with_group(id, step.out, |group, out| {
                 if let Some(why) = skipped_because {

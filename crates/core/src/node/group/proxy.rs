@@ -67,6 +67,11 @@ impl Group {
     }
 
     pub(super) fn restart_in_place(&mut self, now: Instant, out: &mut Out<'_>) {
+        // A check of the floating address fails during a drain, and a restart would cut the clients.
+        if self.is_draining() {
+            return self.health.count_all_failures();
+        }
+
         let Some(proxy) = &mut self.proxy else { return self.health.count_all_failures() };
         let role = proxy.host_role(self.router.is_alone(), &self.addresses);
         if let Some(words) = proxy.restart_in_place(now, &mut self.health, role, &self.config.name)
@@ -101,6 +106,7 @@ impl Group {
         let proxy = self.proxy.as_ref()?;
         let role = proxy.host_role(self.router.is_alone(), &self.addresses);
         let restart_at = proxy.stable_since().and_then(|since| self.health.restart_at(since, role));
+        let restart_at = if self.is_draining() { None } else { restart_at };
         [proxy.deadline(), restart_at, self.health.withheld_until()].into_iter().flatten().min()
     }
 

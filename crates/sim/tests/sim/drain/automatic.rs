@@ -37,6 +37,30 @@ fn a_shutdown_waits_for_the_time_of_the_key_at_most_and_leaves_no_standby() {
 }
 
 #[test]
+fn a_shutdown_waits_for_a_drain_that_an_operator_has_ordered_but_not_for_ever() {
+    for (keys, minutes, waited) in [("", 2, 2), (KEY, 2, 2), (KEY, 60, 20)] {
+        let world = &mut start(1, &file(2, keys));
+        begin(world, 60 * minutes);
+        world.step(OLD, Event::Shutdown);
+        run_unharmed(world, (60 * waited - 3) * S);
+        world.run_until(5 * S, |world| has_ended(world, OLD));
+    }
+}
+
+#[test]
+fn a_failed_check_does_not_restart_the_proxy_of_a_drain() {
+    let keys = "proxy = { unit = 'nginx.service' }\n\
+                [[check]]\nhttp = 'http://192.0.2.9/'\nrestart-proxy = true\n";
+    each_cluster(keys, |world| {
+        world.run(60 * S);
+        begin(world, 60);
+        world.check(OLD, false);
+        run_unharmed(world, 30 * S);
+        assert_eq!(world.group(OLD).proxy.unwrap().failures, 0);
+    });
+}
+
+#[test]
 fn a_shutdown_does_not_wait_without_the_key_or_connections_or_a_successor() {
     each_cluster("", |world| {
         shut_down(world);
