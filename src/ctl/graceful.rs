@@ -46,20 +46,20 @@ impl<'a> DrainWatch<'a> {
             if asked.is_none() && Some(drain.seconds_left) <= group.graceful_seconds {
                 earlier.push(drain.clone());
             } else if asked <= Some(0) {
-                let _ = writeln!(io::stderr(), "warning: {}. Another move cuts them", drain.text);
+                let _ = writeln!(
+                    io::stderr(),
+                    "warning: {}. Another move cuts them unless it returns the address to {}, and it cuts the \
+                     clients of the present holder, because only one host can drain at a time",
+                    drain.text,
+                    drain.node
+                );
             }
         }
         if earlier.is_empty() {
             return Ok(Self { client, asked, before });
         }
 
-        let _ = writeln!(
-            io::stderr(),
-            "waiting for an earlier drain; `--graceful 0` would cut it short"
-        );
-        interruptible(wait(client, earlier), "cancelled: nothing was changed").await??;
-        // The command of that drain must read its result before the next one replaces it.
-        tokio::time::sleep(3 * LOOK).await;
+        wait_for_earlier(client, earlier).await?;
         Ok(Self { client, asked, before: client.status().await.ok() })
     }
 
@@ -130,6 +130,22 @@ pub(super) fn say(common: &Common, text: &str) {
 
 fn drains(status: Status) -> Vec<DrainStatus> {
     status.groups.into_iter().filter_map(|group| group.drain).collect()
+}
+
+/// Waits for drains that a command would otherwise cut, before it has changed anything.
+pub(super) async fn wait_for_earlier(
+    client: &Client,
+    drains: Vec<DrainStatus>,
+) -> Result<(), Failure> {
+    let _ = writeln!(
+        io::stderr(),
+        "waiting for an earlier drain; a move or standby with `--graceful 0` would cut it short"
+    );
+    interruptible(wait(client, drains), "cancelled: nothing was changed").await??;
+
+    // The command of that drain must read its result before the next one replaces it.
+    tokio::time::sleep(3 * LOOK).await;
+    Ok(())
 }
 
 async fn interruptible<T>(

@@ -4,15 +4,16 @@
 use std::io::{self, Write as _};
 
 use vipd_core::commands::requests::decisions::DecisionRequest;
-use vipd_core::monitoring::status::Status;
+use vipd_core::monitoring::status::{GroupStatus, Status};
 use vipd_core::node::event::decisions::Topic;
+use vipd_core::node::event::drain::DrainStatus;
 
 use crate::api::client::Client;
 use crate::cli::Common;
 
 use super::decisions::operator;
 use super::failure::Failure;
-use super::graceful::DrainWatch;
+use super::graceful::{DrainWatch, wait_for_earlier};
 
 /// The standby outlasts the drain by this many seconds, and ends by itself if the command is interrupted.
 const MARGIN: u64 = 60;
@@ -23,13 +24,19 @@ pub(super) struct Removal {
     nodes: Vec<String>,
     /// The longest drain.
     seconds: u32,
+    /// The drains of leaving nodes that are under way.
+    running: Vec<DrainStatus>,
 }
 
 impl Removal {
-    /// `None` unless the new file, which has the nodes that `stays` accepts, removes a holder that drains.
+    /// `None` unless the new file, which has the nodes that `stays` accepts, removes a host that drains, or would.
     pub(super) fn plan(status: &Status, stays: impl Fn(&str) -> bool) -> Option<Self> {
         let moving = status.groups.iter().filter(|g| g.active.as_ref().is_some_and(|h| !stays(h)));
-        let seconds = moving.filter_map(|group| group.graceful_seconds).max()?;
+        let draining = status.groups.iter().filter_map(GroupStatus::draining);
+        let running: Vec<_> = draining.filter(|drain| !stays(&drain.node)).cloned().collect();
+
+        let planned = moving.filter_map(|group| group.graceful_seconds);
+        let seconds = planned.chain(running.iter().map(|drain| drain.seconds_left)).max()?;
 
         let is_in_standby = |node: &str| {
             let mut decisions = status.decisions.iter();
@@ -42,11 +49,15 @@ impl Removal {
         let serves = |node: &String| status.groups.iter().any(|g| g.active.as_ref() == Some(node));
         nodes.sort_by_key(|node| (serves(node), node.clone()));
         nodes.dedup();
-        Some(Self { nodes, seconds })
+        Some(Self { nodes, seconds, running })
     }
 
     /// Returns when the connections have finished. A host that cannot drain is removed all the same.
     pub(super) async fn drain(&self, common: &Common, client: &Client) -> Result<(), Failure> {
+        if !self.running.is_empty() {
+            wait_for_earlier(client, self.running.clone()).await?;
+        }
+
         let leaves = |node: &String| self.nodes.contains(node);
         let watch =
             DrainWatch::begin(client, None, |group, _| group.active.as_ref().is_some_and(leaves))
