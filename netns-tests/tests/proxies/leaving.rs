@@ -161,3 +161,51 @@ fn a_removed_holder_drains_and_its_package_leaves_logind_as_it_was() -> Result {
     wait_for_delay(staying, 35);
     Ok(())
 }
+
+#[test]
+fn a_reboot_waits_for_a_drain_that_an_operator_has_ordered() -> Result {
+    let site = Site::with("ordered", 2, APPLICATIONS, "")?;
+    site.machines[0].sh(
+        "sed /^graceful/d /etc/vipd/vipd.toml >/root/new.toml; vipctl apply --yes /root/new.toml",
+    );
+    let (holder, _) = site.settle();
+
+    assert_clients_finish(&site, || {
+        begin_long_drain(&site, holder);
+        site.machines[holder].sh("systemctl reboot");
+    })
+}
+
+#[test]
+fn the_removal_of_a_host_waits_for_its_running_drain() -> Result {
+    let site = Site::with("removed-draining", 3, APPLICATIONS, "")?;
+    let holder = site.holder().expect("a holder");
+    let remove = format!("vipctl node remove --yes {}", site.hosts[holder].name());
+
+    assert_clients_finish(&site, || {
+        begin_long_drain(&site, holder);
+        site.machines[(holder + 1) % 3].sh(&remove);
+    })
+}
+
+#[test]
+fn a_check_of_the_floating_address_does_not_end_a_drain() -> Result {
+    let site = Site::with("own-check", 2, APPLICATIONS, "")?;
+    site.append(
+        "[[check]]\nname = \"site\"\nhttp = \"http://192.168.34.85/plain\"\neffect = \"require\"\n",
+    );
+    let (holder, _) = site.settle();
+
+    assert_clients_finish(&site, || begin_long_drain(&site, holder))?;
+    let events = site.machines[holder].sh("vipctl events");
+    assert!(!events.contains("check site fails"), "{events}");
+    Ok(())
+}
+
+/// Returns while the holder still drains.
+fn begin_long_drain(site: &Site, holder: usize) {
+    let machine = &site.machines[holder];
+    let name = site.hosts[(holder + 1) % site.hosts.len()].name();
+    machine.sh(&format!("systemd-run vipctl move lb {name} --graceful 10m"));
+    machine.wait_until("vipctl status | grep -q 'is finishing'");
+}

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use vipd_core::health::check::CheckResult;
 use vipd_core::health::progress::{Grace, Watched};
 use vipd_core::health::runs::{CheckRun, CheckRuns, RunOutcome};
-use vipd_core::monitoring::status::{CheckStatus, Status};
+use vipd_core::monitoring::status::{CheckStatus, GroupStatus, Status};
 use vipd_core::node::event::Event;
 use vipd_formats::config::{self, Config, Effect};
 use vipd_formats::types::Instant;
@@ -78,6 +78,8 @@ struct Shared {
     patience: Mutex<Duration>,
     /// What the file says about the proxy, until the task has taken it.
     watched: Mutex<Option<Watched>>,
+    /// The group whose floating address the check asks.
+    asked_group: Mutex<Option<String>>,
     results: Mutex<Results>,
 }
 
@@ -114,6 +116,7 @@ impl Checks {
             let same = was.remove(&check.name).filter(|r| r.check == *check);
             let runs = same.unwrap_or_else(|| self.start(check.clone(), config));
             *lock(&runs.shared.watched) = Some(Watched::by(check, config));
+            *lock(&runs.shared.asked_group) = asked_group(check, config);
             *lock(&runs.shared.patience) = config.check_patience(check);
             runs.shared.is_one_of_few.store(config.checks.len() <= FEW, Ordering::Relaxed);
             running.insert(check.name.clone(), runs);
@@ -161,6 +164,21 @@ impl Running {
             status.found = last.found.into();
         }
     }
+}
+
+fn asked_group(check: &config::Check, config: &Config) -> Option<String> {
+    let target = check.what.target()?.ip();
+    let has_target = |group: &&config::Group| group.addresses.iter().any(|one| one.ip == target);
+    config.groups.iter().find(has_target).map(|group| group.name.clone())
+}
+
+/// Whether the check cannot run, because this host drains the address that it asks.
+async fn is_shut_out(shared: &Shared, inbox: &Inbox) -> bool {
+    let Some(name) = lock(&shared.asked_group).clone() else { return false };
+    let Ok(status) = inbox.status().await else { return false };
+
+    let group = status.groups.iter().find(|group| group.name == name);
+    group.and_then(GroupStatus::draining).is_some_and(|drain| drain.node == status.node)
 }
 
 /// Whether a first run is ignored during a boot. A database may well have another role.
@@ -229,6 +247,13 @@ async fn run(
             continue;
         }
         is_first = false;
+
+        if passed == Some(false) && is_shut_out(&shared, &inbox).await {
+            while is_shut_out(&shared, &inbox).await {
+                sleep(TICK).await;
+            }
+            continue;
+        }
 
         let mut clues = prober.clues();
         if passed == Some(true) {
