@@ -1,5 +1,6 @@
 //! Scripts on a takeover: one that restarts the proxy, and one beside a silent outside service.
 
+use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::time::Duration;
 
@@ -136,6 +137,41 @@ fn a_script_does_not_wait_for_a_silent_webhook() -> Result {
     // The second takeover comes after a call of the webhook on that host.
     groups_of_hook(&site, backup)?;
     groups_of_hook(&site, holder).map(drop)
+}
+
+#[test]
+fn a_webhook_waits_for_a_slow_one_before_it() -> Result {
+    let site = Site::with("slow-webhook", 2, NGINX, "")?;
+    let listen = || TcpListener::bind("0.0.0.0:8080").map_err(Error::io("listen"));
+    let server = run_in(site.client.namespace(), listen)?;
+    server.set_nonblocking(true).map_err(Error::io("listen"))?;
+
+    let (_, backup) = site.settle();
+    let node = site.hosts[backup].name();
+    let hook = |path| {
+        format!(
+            "[[hook]]\nname = \"{path}\"\nurl = \"http://192.168.34.10:8080/{path}\"\n\
+             on = [\"active\"]\nnodes = [\"{node}\"]\ntimeout = \"10m\"\n"
+        )
+    };
+    site.append(&(hook("first") + &hook("second")));
+    site.settle();
+    move_to(&site, backup);
+
+    for path in ["/first", "/second"] {
+        let mut call = None;
+        wait_until("a call of a webhook", TIMEOUT, || {
+            call = server.accept().ok();
+            Ok(call.is_some())
+        })?;
+        let (call, _) = call.expect("a call");
+        let request = BufReader::new(&call).lines().next().expect("a request");
+        assert!(request.is_ok_and(|line| line.contains(path)));
+
+        pause(Duration::from_secs(4));
+        assert!(server.accept().is_err(), "a webhook has overtaken {path}");
+    }
+    Ok(())
 }
 
 #[test]

@@ -71,6 +71,8 @@ struct All {
     me: usize,
     states: HookStates,
     queues: BTreeMap<Option<String>, HookQueue>,
+    /// Keeps the calls of all webhooks in their order, for each queue.
+    turns: BTreeMap<Option<String>, Arc<tokio::sync::Mutex<()>>>,
     stats: BTreeMap<String, HookStats>,
     calls: u64,
 }
@@ -88,8 +90,6 @@ struct HookQueue {
 struct HookStats {
     status: HookStatus,
     failing_since: Option<Instant>,
-    /// Keeps the calls of a webhook in their order, for each group.
-    turns: BTreeMap<Option<String>, Arc<tokio::sync::Mutex<()>>>,
     /// Since when the script would not be run, and why.
     refusal: Option<(Instant, String)>,
 }
@@ -348,7 +348,7 @@ impl Shared {
         let is_webhook = matches!(hook.what, HookKind::Post { .. });
         let permits = if is_webhook { &self.webhook_permits } else { &self.background_permits };
         let Ok(permit) = Arc::clone(permits).acquire_owned().await else { return };
-        let turn = if is_webhook { self.turn(&hook, &event) } else { Arc::default() };
+        let turn = if is_webhook { self.turn(&event) } else { Arc::default() };
 
         self.busy.send_modify(|busy| *busy += 1);
         let shared = Arc::clone(self);
@@ -364,10 +364,10 @@ impl Shared {
         let _ = tokio::time::timeout(head_start, call).await;
     }
 
-    fn turn(&self, hook: &Hook, event: &HookEvent) -> Arc<tokio::sync::Mutex<()>> {
+    fn turn(&self, event: &HookEvent) -> Arc<tokio::sync::Mutex<()>> {
         let mut all = self.lock();
-        let Some(hook_stats) = all.stats.get_mut(&hook.name) else { return Arc::default() };
-        Arc::clone(hook_stats.turns.entry(event.note.group.clone()).or_default())
+        all.turns.retain(|_, turn| Arc::strong_count(turn) > 1);
+        Arc::clone(all.turns.entry(event.note.group.clone()).or_default())
     }
 
     /// Makes one call; `None` if the hook's style has no name for the event.
