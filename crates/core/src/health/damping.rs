@@ -9,6 +9,32 @@ use vipd_formats::types::Instant;
 const MAX_DOUBLINGS: u32 = 5;
 /// After this many pauses without a relapse the pause is back at its initial length.
 const PAUSES_UNTIL_FORGIVEN: u32 = 8;
+/// A failure that begins this soon after a recovery continues a streak.
+const STREAK_GAP: Duration = Duration::from_secs(30);
+/// An operator may well restart a proxy twice.
+const SHORTEST_STREAK: u32 = 3;
+
+/// Failures in quick succession. Each may be too short for an alert.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Streak {
+    failures: u32,
+    recovered_at: Instant,
+}
+
+impl Streak {
+    /// Takes a failure that has ended.
+    pub(crate) fn record(&mut self, failure: Range<Instant>) {
+        let earlier =
+            if failure.start < self.recovered_at + STREAK_GAP { self.failures } else { 0 };
+        *self = Self { failures: earlier.saturating_add(1), recovered_at: failure.end };
+    }
+
+    /// When the host last recovered, if it keeps failing.
+    pub(crate) fn last_recovery(self, now: Instant) -> Option<Instant> {
+        let goes_on = self.failures >= SHORTEST_STREAK && now < self.recovered_at + STREAK_GAP;
+        goes_on.then_some(self.recovered_at)
+    }
+}
 
 /// Delays the effect of a recovery. A higher penalty counts at once. A lower one counts only after
 /// a pause, which doubles with each relapse. So a host that keeps failing does not take the

@@ -9,7 +9,7 @@ use vipd_formats::types::{Instant, Voters};
 
 use super::brake::Brake;
 use super::check::Health;
-use super::damping::FlapDamping;
+use super::damping::{FlapDamping, Streak};
 use super::rank::Rank;
 use super::standing::Standing;
 use super::takeover::Takeover;
@@ -98,6 +98,7 @@ pub(crate) struct Fitness {
     recovery_delay: Duration,
     /// Since when this host cannot serve.
     pub(crate) unfit_since: Option<Instant>,
+    pub(crate) streak: Streak,
     /// When an unfit holder gives up next; at once if that is not scheduled.
     pub(crate) yield_at: Option<Instant>,
     /// How often this host has taken the group since it became unfit.
@@ -139,8 +140,8 @@ impl Fitness {
 
         if penalty == Rank::UNFIT {
             self.unfit_since.get_or_insert(now);
-        } else {
-            self.unfit_since = None;
+        } else if let Some(failed_at) = self.unfit_since.take() {
+            self.streak.record(failed_at..now);
         }
     }
 
@@ -157,6 +158,7 @@ impl Fitness {
     /// Lets only the current penalty count from now on.
     pub(crate) fn end_recovery_delay(&mut self, penalty: u8) {
         self.flap_damping.reset(penalty);
+        self.streak = Streak::default();
     }
 
     /// Since when this host has been unfit, unless the hooks know that it fails as the holder.

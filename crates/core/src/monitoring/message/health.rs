@@ -102,6 +102,7 @@ pub(crate) enum Fitness<'a> {
     TakenWithoutRoute,
     Fit { after: Duration },
     Recovering { left: Duration, relapses: u32, preempt: bool },
+    KeepsFailing,
     KeptTogether { why: &'a str },
     PeerUnfit { node: &'a str, why: &'a str },
 }
@@ -161,6 +162,12 @@ impl From<Fitness<'_>> for Words {
                 format!("this host can serve again after {}", format_in_sentence(after)),
             ),
             Fitness::Recovering { left, relapses, preempt } => recovering(left, relapses, preempt),
+            Fitness::KeepsFailing => warn(
+                Name::KeepsFailing,
+                "this host works just now, but keeps failing",
+                super::monitoring::UNRELIABLE,
+                "Run `vipctl events` on it to see what fails",
+            ),
             Fitness::KeptTogether { why } => warn(
                 Name::KeptTogether,
                 why,

@@ -4,6 +4,7 @@ use vipd_formats::types::Family;
 
 use super::{APPLY_FILE, Name, Words, warn};
 
+pub(super) const UNRELIABLE: &str = "After a failover to this host, clients may be cut off again";
 pub(super) const WITHOUT_DISK: &str =
     "Requests may fail if the proxy needs that disk, as nginx does for uploads";
 pub(super) const WITHOUT_ROUTE: &str =

@@ -4,7 +4,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::monitoring::{NOT_TOLD, WITHOUT_DISK, WITHOUT_ROUTE, WITHOUT_SERVICE, WITHOUT_VIPD};
+use super::monitoring::{
+    NOT_TOLD, UNRELIABLE, WITHOUT_DISK, WITHOUT_ROUTE, WITHOUT_SERVICE, WITHOUT_VIPD,
+};
 use super::row::{About, Alert, Clients, Row, Sharing, Takeover};
 
 /// A row has all five columns, or none if the name is only that of an event.
@@ -136,6 +138,7 @@ names! {
     CheckUnknown = "check-unknown": [Check, Unaffected, Able, Local, Later],
     KeptTogether = "kept-together": [Proxy, Unaffected, Unable, Local, Never],
     Recovering = "recovering": [Proxy, Unaffected, Able, Local, Never],
+    KeepsFailing = "keeps-failing": [Proxy, Unaffected, Able, Shared(UNRELIABLE), SoonForHost],
     // The proxy
     Unfit = "unfit": [Proxy, MayNotice, Unable, Local, Later],
     Fit = "fit": [],

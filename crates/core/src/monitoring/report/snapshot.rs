@@ -192,6 +192,7 @@ impl View<'_> {
         conditions.extend(self.self_fence.conditions());
         conditions.extend(self.operator.conditions(self.host, now));
         conditions.extend(self.routing.stuck_conditions(self.host));
+        conditions.extend(repeated_failures(now, self.host));
         conditions
     }
 
@@ -386,6 +387,19 @@ fn check_status(check: &CheckState) -> CheckStatus {
         runs: 0,
         failures: 0,
     }
+}
+
+/// The condition of a backup between failures that are each too short for an alert.
+fn repeated_failures(now: Instant, host: &Host) -> Option<Condition> {
+    let (mut since, mut groups) = (None, Vec::new());
+    for group in host.groups().values() {
+        let is_working_backup = !group.is_active() && group.fitness.unfit_since.is_none();
+        if is_working_backup && let Some(at) = group.fitness.streak.last_recovery(now) {
+            since = since.max(Some(at));
+            groups.push(group.config.name.clone());
+        }
+    }
+    Some(Condition::new(since?, Fitness::KeepsFailing).for_groups(&groups))
 }
 
 /// All conditions of a group.

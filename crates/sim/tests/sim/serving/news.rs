@@ -34,7 +34,7 @@ impl Story {
         self.nodes().for_each(|node| self.set_broken(node, check, is_broken));
     }
 
-    fn apply_file(&mut self, file: &str) {
+    pub(super) fn apply_file(&mut self, file: &str) {
         self.world.config = Arc::new(parse(file));
         for host in self.voters() {
             self.world.configure_checks(host);
@@ -368,4 +368,44 @@ fn backups_with_the_same_fault_do_not_split_the_votes() {
     story.begin(Happening::PowerLoss(holder), 5 * MINUTE);
     story.run(4 * S).unwrap();
     assert!(story.verdict(backup).holder.is_some_and(|name| name != story.world.name(holder)));
+}
+
+#[test]
+fn a_backup_whose_check_keeps_failing_is_reported_once() {
+    for mut story in with_check(APPLICATION) {
+        let backup = story.draw_backup();
+        story.run(2 * MINUTE).unwrap();
+        let fail = |story: &mut Story| {
+            story.set_broken(backup, "app", true);
+            story.run(20 * S).unwrap();
+            story.set_broken(backup, "app", false);
+            story.run(8 * S).unwrap();
+        };
+        fail(&mut story);
+        story.expect(5 * MINUTE, NOTHING);
+
+        (0..8).for_each(|_| fail(&mut story));
+        story.expect(S, ["WARNING"]);
+        story.expect(5 * MINUTE, ["OK"]);
+    }
+}
+
+#[test]
+fn a_backup_whose_proxy_keeps_crashing_is_reported_once() {
+    for mut story in started(&Shape::ALL) {
+        let backup = story.draw_backup();
+        story.run(2 * MINUTE).unwrap();
+        let crash = |story: &mut Story| {
+            story.begin(Happening::ProxyCrashes(backup), S);
+            story.run(12 * S).unwrap();
+        };
+        (0..2).for_each(|_| crash(&mut story));
+        story.expect(15 * MINUTE, NOTHING);
+
+        (0..12).for_each(|_| crash(&mut story));
+        assert!(story.warns(story.used(), "keeps-failing"));
+        story.expect(S, ["WARNING"]);
+        let text = story.expect(15 * MINUTE, ["WARNING", "OK"]);
+        assert!(text.contains("trouble has ended") && text.contains("failed 12 times"), "{text}");
+    }
 }

@@ -137,8 +137,10 @@ fn is_one_trouble(holder: &Holder, first: &Name, second: &Name) -> bool {
     };
     let follows_from_host =
         |name: &Name| name.meaning().alert == Alert::LaterIfNoHostLost || *name == Name::Unfit;
+    let share_alert = [first, second].iter().all(|name| name.meaning().alert == Alert::SoonForHost);
 
     holder.summary().problems.len() == 1
+        || share_alert
         || (lacks_host(first) && follows_from_host(second))
         || (lacks_host(second) && follows_from_host(first))
 }
