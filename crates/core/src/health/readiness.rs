@@ -220,6 +220,11 @@ impl Readiness {
         self.is_current && self.answer == Answer::Yes
     }
 
+    /// Whether this host has been compared with the present holder.
+    pub(crate) fn is_known(&self) -> bool {
+        self.is_current && !matches!(self.answer, Answer::NotYetKnown(_))
+    }
+
     /// Stores an answer, and returns whether it is a new one.
     pub(crate) fn set(&mut self, now: Instant, answer: Answer) -> bool {
         let is_new = self.answer != answer;

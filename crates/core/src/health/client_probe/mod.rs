@@ -193,6 +193,7 @@ impl ClientProbe {
             }
             ProbeEvent::ClientOfOtherPort(id, address) => {
                 if let Some(probe) = self.groups.get_mut(&id) {
+                    probe.tenure.record_client_of_other_port();
                     probe.reachability.record_use(address, Use::OtherPorts);
                 }
             }

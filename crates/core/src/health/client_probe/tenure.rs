@@ -30,6 +30,8 @@ const CONFIRMED_AFTER: Duration = Duration::from_secs(5);
 struct OwnAddresses {
     of_holder: Option<Reply>,
     accepts_on_ready_backup: bool,
+    /// The holder's proxy listens for the floating address, too.
+    has_listener: bool,
 }
 
 /// One time as the holder.
@@ -39,6 +41,8 @@ pub(super) struct Tenure {
     began: Option<(Instant, Option<u16>)>,
     /// A client or a backup has got through, or that cannot be ruled out.
     may_be_reached: bool,
+    /// Clients come to another port, from which NAT may hand them to the watched one.
+    has_other_clients: bool,
     watched_until: Instant,
     /// What the backups get on the floating addresses, by the hash of each name, with the time of receipt.
     replies: BTreeMap<u64, (Reply, Instant)>,
@@ -57,6 +61,10 @@ impl Tenure {
 
     pub(super) fn record_client(&mut self) {
         self.may_be_reached = true;
+    }
+
+    pub(super) fn record_client_of_other_port(&mut self) {
+        self.has_other_clients = true;
     }
 
     pub(super) fn record_reply(&mut self, now: Instant, backup: u64, reply: Reply) {
@@ -85,6 +93,9 @@ impl Tenure {
 
         // A firewall that names only the floating address probably has the same rule on every host.
         let is_own_fault = |own: OwnAddresses| match floating {
+            Some(Reply::Refused) if own.of_holder == Some(Reply::Accepted) => {
+                !own.has_listener && !self.has_other_clients
+            }
             Some(Reply::Refused) => true,
             Some(Reply::Nothing) => own.of_holder == Some(Reply::Nothing),
             Some(Reply::Accepted) | None => false,
@@ -152,6 +163,7 @@ impl ClientProbe {
             let own = OwnAddresses {
                 of_holder: probe.comparison.reply(me, port),
                 accepts_on_ready_backup: host.fit_successors(now, group).iter().any(is_better),
+                has_listener: probe.comparison.has_own_port(port),
             };
             if let Some(since) = probe.tenure.judge(now, Some(own).filter(|_| !must_stay)) {
                 probe.reachability.give_way(now, port, since);

@@ -112,6 +112,7 @@ impl PeerHealth {
         let holder = host.node_ix(host.active_node(now, group).as_deref());
         let contact = match (holder, group.readiness.holder) {
             (Some(holder), _) if holder == host.me() => Some(Contact::Established),
+            (Some(holder), _) if only_advertises(host, group, holder) => Some(Contact::Established),
             (Some(holder), _) => Some(self.contact(host, now, group, holder)),
             // The last holder may still serve, without this host hearing it.
             (None, Some(last)) if self.contact(host, now, group, last) != Contact::Missing => None,
@@ -152,7 +153,8 @@ impl PeerHealth {
     fn lost_backends(&self, now: Instant, group: &Group, nodes: &[VoterIx]) -> Vec<String> {
         let mut lost = BTreeSet::new();
         for state in group.health.checks() {
-            if state.effect == Effect::Warn || state.lost_backends.is_empty() {
+            let own = state.known_lost_backends().unwrap_or_default();
+            if state.effect == Effect::Warn || own.is_empty() {
                 continue;
             }
 
@@ -162,9 +164,7 @@ impl PeerHealth {
                 let reports = nodes.iter().filter_map(|node| self.fact(now, *node, fact));
                 working.extend(reports.flat_map(|report| BackendId::read(report.text)));
             }
-            lost.extend(
-                state.lost_backends.iter().filter(|name| working.contains(&BackendId::of(name))),
-            );
+            lost.extend(own.iter().filter(|name| working.contains(&BackendId::of(name))));
         }
         lost.into_iter().cloned().collect()
     }
@@ -183,6 +183,14 @@ impl PeerHealth {
         }
         Some(self.answer(now, node, name).map_or(Answer::Yes, |(answer, _)| answer))
     }
+}
+
+/// Whether the holder sends adverts but no messages, as keepalived does during a migration. Plain VRRP needs
+/// no more.
+fn only_advertises(host: &Host, group: &Group, holder: VoterIx) -> bool {
+    let Some(advert_at) = group.router.last_advert() else { return false };
+    let has_talked = host.contacts.of(holder).is_some_and(|contact| contact.is_running(advert_at));
+    !group.is_leased() && !has_talked
 }
 
 /// The answer for one group alone. Between two holders, it stays as it was.

@@ -182,12 +182,16 @@ impl Group {
         self.fitness.flap_damping.penalty() == Rank::UNFIT && self.is_fit()
     }
 
-    /// Whether this backup may ask for the group. Only an unfit holder is replaced without evidence.
-    fn may_replace(&self, is_holder_unfit: bool) -> bool {
-        if !self.pair.has_peers() {
-            return true;
-        }
-        !self.is_recovering() && (is_holder_unfit || self.readiness.allows_move())
+    /// Whether this backup may take the group from a holder that works.
+    fn may_preempt(&self) -> bool {
+        !self.pair.has_peers() || (!self.is_recovering() && self.readiness.allows_move())
+    }
+
+    /// Whether this backup may ask a less healthy holder for the group. One that only has a lower score can
+    /// wait for the evidence, but then the ranks decide: what this host lacks may matter less to clients.
+    fn may_replace(&self, holder: Rank) -> bool {
+        let may_ask = holder.is_unfit() || self.readiness.is_known();
+        !self.pair.has_peers() || (!self.is_recovering() && may_ask)
     }
 
     /// Whether the proxy should run on every host, and does not run on this one.
@@ -225,7 +229,7 @@ impl Group {
     pub(crate) fn takeover_policy(&self) -> TakeoverPolicy {
         let is_owner = self.effective_priority() == Priority::OWNER;
         // A holder applies the policy to the others.
-        let must_wait = self.fitness.client_limits.hold.is_some() || !self.may_replace(false);
+        let must_wait = self.fitness.client_limits.hold.is_some() || !self.may_preempt();
         let is_held_back = must_wait && !self.is_active();
         let preempts = (self.config.preempt && !is_held_back).then_some(self.config.preempt_delay);
         TakeoverPolicy {
@@ -249,8 +253,7 @@ impl Group {
 
         let (own, policy) = (self.rank(), self.takeover_policy());
         let may_ask = |holder: Rank| {
-            policy.advantage(own, holder) == Some(Advantage::Health)
-                && self.may_replace(holder.is_unfit())
+            policy.advantage(own, holder) == Some(Advantage::Health) && self.may_replace(holder)
         };
         let is_better = self.state() == State::Backup && holder.is_some_and(may_ask);
         if let Some(checks) = self.health.recheck(now, is_better) {

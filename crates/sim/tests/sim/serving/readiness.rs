@@ -9,6 +9,7 @@ use vipd_core::monitoring::status::Ready;
 use vipd_core::monitoring::verdict::State;
 use vipd_core::node::event::decisions::{About, Topic};
 use vipd_core::node::event::{Event, ProbeEvent};
+use vipd_formats::types::GroupId;
 use vipd_formats::wire::peer::fact::BackendId;
 use vipd_sim::client_network::Drops;
 use vipd_sim::order;
@@ -21,6 +22,7 @@ use super::{MS, S, Story};
 /// The second host takes the address whenever it may.
 const PREFERRED: &str = "preempt = true\npriorities = { lb1 = 245, lb2 = 250 }";
 const SCRIPT: &str = "\n[[check]]\nname = 'disqualify-app'\nrun = ['/app']";
+const SCORE: &str = "\n[[check]]\nname = 'score'\neffect = 'score'\nweight = 20\nrun = ['/app']";
 
 /// The rules of the search do not know about ports and backends.
 const JUDGED_HERE: &[Rule] = &[
@@ -97,6 +99,17 @@ impl Story {
     fn decide(&mut self, about: About) {
         let is_lasting = about.topic != Topic::Cleanup;
         self.world.step(0, Event::Decide(order(about, is_lasting)));
+    }
+
+    /// Each host refuses the watched port there, and none remembers another answer.
+    fn refuse_on_floating_address(&mut self) {
+        self.world.clients_network.refuses = [true; 3];
+        for host in 0..self.nodes().end {
+            self.begin(Happening::PowerLoss(host), S);
+        }
+        self.pass(60 * S);
+        self.move_to(0);
+        self.pass(30 * S);
     }
 
     fn move_to(&mut self, host: usize) {
@@ -337,7 +350,11 @@ fn the_address_comes_back_from_a_host_that_nobody_reaches() {
     for is_refused in [false, true] {
         for mut story in clusters("nginx", PROGRESS) {
             story.world.clients_network.refuses[1] = is_refused;
-            if !is_refused {
+            if is_refused {
+                story.pass(S);
+                let ports = [("lb".to_owned(), Vec::new())].into();
+                story.world.step(1, Event::ClientProbe(ProbeEvent::ProxyPorts(ports)));
+            } else {
                 story.world.clients_network.firewalls[1] = Drops::Port(80);
             }
 
@@ -350,10 +367,24 @@ fn the_address_comes_back_from_a_host_that_nobody_reaches() {
 }
 
 #[test]
+fn a_rule_that_rejects_the_watched_port_only_on_the_floating_address_moves_nothing() {
+    for mut story in clusters("nginx", PROGRESS) {
+        story.refuse_on_floating_address();
+        story.move_to(1);
+        story.stays(120 * S);
+    }
+}
+
+#[test]
 fn each_host_that_refuses_on_the_floating_address_is_tried_once() {
     for mut story in clusters("nginx", PROGRESS) {
         story.boot(0);
+        story.pass(S);
         story.world.clients_network.refuses = [true; 3];
+        for host in story.nodes() {
+            let ports = [("lb".to_owned(), Vec::new())].into();
+            story.world.step(host, Event::ClientProbe(ProbeEvent::ProxyPorts(ports)));
+        }
         story.pass(120 * S);
         story.stays(20 * 60 * S);
     }
@@ -386,5 +417,63 @@ fn a_holder_that_the_backups_never_reached_stays_if_anything_speaks_for_it() {
             story.pass(120 * S);
             assert_eq!(story.used(), 1, "{why}");
         }
+    }
+}
+
+/// As a backup does that was migrated before a holder that still runs keepalived.
+#[test]
+fn a_backup_that_hears_only_adverts_replaces_a_holder_with_a_lower_score() {
+    let [mut story, _] = clusters("nginx", &format!("{PROGRESS}{SCORE}"));
+    let (holder, backup) = (story.used(), 1 - story.used());
+    story.world.filters.messages = [true; 3];
+    story.pass(30 * S);
+    assert_eq!(story.used(), holder);
+
+    story.world.machine(holder).broken.insert("score".to_owned());
+    story.pass(15 * S);
+    assert_eq!(story.used(), backup);
+}
+
+#[test]
+fn a_backup_that_lacks_a_side_backend_replaces_a_holder_with_a_lower_score() {
+    for mut story in clusters("haproxy", &format!("{SOCKET}{SCORE}")) {
+        story.has_backends(0, Sign::ServerUp, &["app", "side"], &[]);
+        for backup in story.nodes().skip(1) {
+            story.has_backends(backup, Sign::ServerUp, &["app"], &["side"]);
+        }
+        story.pass(30 * S);
+        assert_eq!((story.used(), story.readiness(1)), (0, Ready::No));
+
+        story.world.machine(0).broken.insert("score".to_owned());
+        story.pass(15 * S);
+        assert_ne!(story.used(), 0);
+    }
+}
+
+#[test]
+fn a_stopped_haproxy_has_lost_no_backend() {
+    for mut story in clusters("haproxy", SOCKET) {
+        story.apply_file(&story.file.replace(".service' }", ".service', run = 'active' }"));
+        story.has_backends(0, Sign::ServerUp, &["app"], &["side"]);
+        story.pass(30 * S);
+
+        story.has_backends(1, Sign::ServerUp, &["app", "side"], &[]);
+        story.move_to(1);
+        story.pass(60 * S);
+        assert_eq!(story.readiness(0), Ready::Yes);
+    }
+}
+
+#[test]
+fn a_holder_without_a_listener_for_the_floating_address_stays_if_nat_brings_it_clients() {
+    for mut story in clusters("nginx", PROGRESS) {
+        story.refuse_on_floating_address();
+        let ports = [("lb".to_owned(), Vec::new())].into();
+        story.world.step(1, Event::ClientProbe(ProbeEvent::ProxyPorts(ports)));
+
+        story.move_to(1);
+        let client = ProbeEvent::ClientOfOtherPort(GroupId::FIRST, [192, 0, 2, 9].into());
+        story.world.step(1, Event::ClientProbe(client));
+        story.stays(120 * S);
     }
 }
