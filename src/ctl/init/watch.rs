@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::net::{IpAddr, SocketAddr};
 
 use futures_util::future::join_all;
-use vipd_formats::config::{Config, Effect, Http, Probe, Proxy, TlsClient, Trust};
+use vipd_formats::config::{Config, Effect, Http, Probe, Proxy, Run, TlsClient, Trust};
 use vipd_formats::types::Family;
 use vipd_linux::process::root::list::{List, OWN_FILE};
 use vipd_linux::proxy::without_process;
@@ -141,7 +141,7 @@ pub(in crate::ctl) fn candidates<'a>(
 }
 
 /// The line of a group that lets vipd manage a unit.
-pub(in crate::ctl) fn proxy_line(service: &Service, address: IpAddr) -> String {
+pub(in crate::ctl) fn proxy_line(service: &Service, run: Run) -> String {
     let unit = &service.unit;
     let mut keys = format!("unit = {unit:?}");
     if let Some(file) = service.files.main.as_ref().and_then(|path| path.to_str())
@@ -149,7 +149,7 @@ pub(in crate::ctl) fn proxy_line(service: &Service, address: IpAddr) -> String {
     {
         let _ = write!(keys, ", config = {file:?}");
     }
-    if service.needs(address) {
+    if run == Run::Active {
         keys += ", run = \"active\"";
     }
     format!("proxy = {{ {keys} }}")
@@ -159,7 +159,8 @@ pub(in crate::ctl) fn proxy_line(service: &Service, address: IpAddr) -> String {
 async fn proxy(service: &Service, address: IpAddr) -> Watch {
     let (unit, mut watch) = (&service.unit, Watch::default());
 
-    if service.needs(address) {
+    let run = if service.needs(address) { Run::Active } else { Run::Always };
+    if run == Run::Active {
         watch.say(&format!(
             "vipd watches {unit}. It cannot start without {address}, so vipd runs it only on the \
              holder. On every host, run:\n  systemctl disable {unit}"
@@ -167,7 +168,7 @@ async fn proxy(service: &Service, address: IpAddr) -> Watch {
     } else {
         watch.say(&format!("vipd watches {unit}, and keeps it running on every host."));
     }
-    watch.lines = proxy_line(service, address) + "\n";
+    watch.lines = proxy_line(service, run) + "\n";
 
     let checks = propose(service, address).await;
     for check in &checks {
@@ -264,7 +265,11 @@ fn obstacles(service: &Service, address: IpAddr) -> Vec<String> {
         ));
     }
     if let Some(why) = service.why_unreachable(address) {
-        found.push(format!("{why}. Let it listen on all addresses of {}.", Family::of(address)));
+        found.push(format!(
+            "{why}. Let it listen on all addresses of {}. If NAT hands the clients to it, remove `port` from \
+             its check instead.",
+            Family::of(address)
+        ));
     }
     let all = service.addresses(address);
     if service.files.loses_source && !all.iter().any(|at| at.ip() == address) {

@@ -11,6 +11,9 @@ use vipd_linux::system::file;
 const MANAGERS: [&str; 4] = ["systemctl", "service", "invoke-rc.d", "init.d"];
 const STARTS: [&str; 4] = ["start", "restart", "reload-or-restart", "try-restart"];
 const KILLERS: [&str; 2] = ["killall", "pkill"];
+/// With these signals, they end nothing.
+const NO_SIGNAL: [&str; 2] = ["-0", "0"];
+const RELOADS: [&str; 4] = ["-hup", "-sighup", "-usr1", "-usr2"];
 /// Words that show a search for a process.
 const FINDERS: [&str; 4] = ["pidof", "pgrep", "ps", "is-active"];
 /// The most scripts that are read for one command, and the most bytes of each.
@@ -69,8 +72,9 @@ impl Commands {
     }
 
     pub(super) fn stops(&self, unit: &str) -> bool {
-        let only_looks = self.has(&[&KILLERS, &["-0", "-hup"]], unit);
-        self.has(&[&MANAGERS, &["stop"]], unit) || (self.has(&[&KILLERS], unit) && !only_looks)
+        let lets_run =
+            self.has(&[&KILLERS, &NO_SIGNAL], unit) || self.has(&[&KILLERS, &RELOADS], unit);
+        self.has(&[&MANAGERS, &["stop"]], unit) || (self.has(&[&KILLERS], unit) && !lets_run)
     }
 
     pub(super) fn manages(&self, unit: &str) -> bool {
@@ -79,7 +83,7 @@ impl Commands {
 
     pub(super) fn looks_for(&self, unit: &str) -> bool {
         self.has(&[&FINDERS], unit)
-            || self.has(&[&KILLERS, &["-0"]], unit)
+            || self.has(&[&KILLERS, &NO_SIGNAL], unit)
             || self.has(&[&MANAGERS, &["status"]], unit)
     }
 
@@ -179,6 +183,8 @@ mod tests {
             ("/etc/init.d/nginx stop", "", "stops"),
             ("/usr/sbin/service nginx restart", "", "starts"),
             ("/usr/bin/killall -0 nginx", "", "looks"),
+            ("/usr/bin/killall -s 0 nginx", "", "looks"),
+            ("/usr/bin/pkill -USR1 nginx", "", ""),
             ("/usr/bin/killall nginx", "", "stops"),
             ("/usr/bin/systemctl is-active nginx.service", "", "looks"),
             ("/own", "ps ax | grep nginx || systemctl start nginx", "starts looks"),

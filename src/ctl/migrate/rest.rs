@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use vipd_formats::config::{Check, Config, Group, Hook, On, Probe, Proxy, ProxyKind, Run};
+use vipd_formats::config::{Check, Config, Group, Hook, On, Probe, Product, Proxy, ProxyKind, Run};
 
 use crate::cli::CONFIG_FILE;
 use crate::ctl::doctor::new_checks::NewChecks;
@@ -23,15 +23,12 @@ struct Served<'a> {
     group: &'a Group,
     service: &'a Service,
     address: IpAddr,
+    run: Run,
 }
 
 impl Served<'_> {
     fn unit(&self) -> &str {
         &self.service.unit
-    }
-
-    fn run(&self) -> Run {
-        if self.service.needs(self.address) { Run::Active } else { Run::Always }
     }
 }
 
@@ -99,7 +96,9 @@ fn served_groups<'a>(config: &'a Config, services: &'a [Service]) -> Vec<Served<
             // `init` passes over a service that does not run.
             let choice = if best.is_empty() { reached } else { best };
             let [service] = *choice.as_slice() else { return None };
-            Some(Served { group, service, address })
+            let is_exclusive = service.needs(address) || may_need_one_host(&service.unit, &hooks);
+            let run = if is_exclusive { Run::Active } else { Run::Always };
+            Some(Served { group, service, address, run })
         });
 
         all.extend(found.filter(|new| !would_conflict(config, &all, new)));
@@ -107,12 +106,20 @@ fn served_groups<'a>(config: &'a Config, services: &'a [Service]) -> Vec<Served<
     all
 }
 
+/// Whether notify scripts keep a service off the backups, and may have a reason. A proxy can run on every
+/// host, but a server of DHCP, for example, cannot.
+fn may_need_one_host(unit: &str, hooks: &[Commands]) -> bool {
+    let is_no_proxy =
+        matches!(Product::named(unit), Product::Dns | Product::Database | Product::Unknown);
+    is_no_proxy && hooks.iter().any(|hook| hook.stops(unit))
+}
+
 /// A unit that runs only on a holder can belong to only one group.
 fn would_conflict(config: &Config, earlier: &[Served<'_>], new: &Served<'_>) -> bool {
     let written = config.groups.iter().filter_map(|group| group.proxy.as_ref());
     let written = written.filter(|proxy| proxy.unit() == Some(new.unit())).map(|proxy| proxy.run);
-    let planned = earlier.iter().filter(|other| other.unit() == new.unit()).map(Served::run);
-    written.chain(planned).any(|run| run == Run::Active || new.run() == Run::Active)
+    let planned = earlier.iter().filter(|other| other.unit() == new.unit()).map(|one| one.run);
+    written.chain(planned).any(|run| run == Run::Active || new.run == Run::Active)
 }
 
 fn replaced(config: &Config, served: &[Served<'_>]) -> Replaced {
@@ -193,7 +200,7 @@ fn future_file(config: &Config, served: &[Served<'_>], replaced: &Replaced) -> C
         let Some(one) = served.iter().find(|one| one.group.name == group.name) else { continue };
         group.proxy = Some(Proxy {
             what: ProxyKind::Unit(one.unit().to_owned()),
-            run: one.run(),
+            run: one.run,
             config: None,
             start_timeout: Duration::ZERO,
             stop_timeout: Duration::ZERO,
@@ -223,7 +230,7 @@ async fn steps(
     let mut steps = vec![format!("Copy the file: `sudo cp {CONFIG_FILE} new.toml`.")];
     let (mut checks, mut remarks) = (NewChecks::for_file(config), BTreeSet::new());
     for one in served {
-        let mut lines = vec![proxy_line(one.service, one.address)];
+        let mut lines = vec![proxy_line(one.service, one.run)];
         if gets_graceful(future, served, &one.group.name) {
             lines.push(GRACEFUL.to_owned());
         }
@@ -266,7 +273,7 @@ fn last_steps(served: &[Served<'_>], replaced: &Replaced) -> Vec<String> {
 
     if !replaced.edits.is_empty() {
         // Until the new file is in force, only the scripts start such a proxy.
-        let runs_only_on_holder = served.iter().any(|one| one.run() == Run::Active);
+        let runs_only_on_holder = served.iter().any(|one| one.run == Run::Active);
         let place = if runs_only_on_holder { steps.len() } else { 0 };
         steps.insert(place, with_list(EDIT, &replaced.edits));
     }
@@ -281,7 +288,7 @@ async fn unit_steps(served: &[Served<'_>], replaced: &Replaced) -> BTreeSet<Stri
     for one in served {
         let name = one.unit();
         let is_disabled = Unit::read(name).await.is_ok_and(|unit| unit.is_disabled);
-        let verb = match one.run() {
+        let verb = match one.run {
             Run::Active => "disable",
             Run::Always if is_disabled || replaced.has_managed_proxy => "enable --now",
             Run::Always => continue,
@@ -320,4 +327,27 @@ fn remaining_cuts(future: &Config, served: &[Served<'_>]) -> String {
         );
     }
     out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_service_that_is_no_proxy_and_that_a_script_stops_stays_off_the_backups() {
+        for (verb, unit, expected) in [
+            ("stop", "dnsmasq.service", true),
+            ("restart", "dnsmasq.service", false),
+            ("stop", "haproxy.service", false),
+        ] {
+            let file = format!(
+                "cluster = {{ name = 'c' }}\n[[node]]\nname = 'a'\naddress = '192.0.2.1'\n\
+                 [[group]]\nname = 'lb'\nvrid = 1\naddresses = ['192.0.2.9/24']\n\
+                 [[hook]]\nrun = ['/usr/bin/systemctl', '{verb}', '{unit}']\non = ['backup']\n"
+            );
+            let (config, _) = vipd_formats::config::parse(&file).unwrap();
+            let hooks: Vec<_> = config.hooks.iter().map(Commands::of_hook).collect();
+            assert_eq!(may_need_one_host(unit, &hooks), expected, "{verb} {unit}");
+        }
+    }
 }
