@@ -39,6 +39,9 @@ echo '{"unit":{"name":"haproxy.service","verb":"start"}}' >"$seeds/root"
 # a request for a script,
 echo '{"argv":["/bin/notify","MASTER","100"],"input":false,"user":"root",
 "env":[["VIPD_GROUP","../a"],["VIPD_REASON","a (b; c)"],["VIPD_STATE_DIR","/"]]}' >"$seeds/scripts"
+# a notify script and a file of netplan,
+echo 'systemctl stop nginx && pidof nginx || . /further # end' >"$seeds/notify"
+printf 'eth0:\n  addresses: [@/24]\n  routes:\n  - via: @\n' >"$seeds/netplan"
 # the reply to a ping,
 printf '\0\0\0\0\0\0\0\0the mark' >"$seeds/ping"
 # a chain and an element of nftables,
