@@ -1,6 +1,9 @@
 //! vipd keeps a floating IP on exactly one healthy load balancer.
 //!
-//! This crate is the shell: it connects the decisions of [`vipd_core`] with the host, which it reaches
+//! This crate is the inside of `vipd` and `vipctl`, and no library to build on. The public names of 0.6.0
+//! and earlier releases stay, but nothing that has been added since is an interface.
+//!
+//! It is the shell, which connects the decisions of [`vipd_core`] with the host, which it reaches
 //! through [`vipd_linux`]. Each module uses only those before it:
 //!
 //! | module | job |

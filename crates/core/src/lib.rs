@@ -1,6 +1,9 @@
 //! Decides which host holds the addresses. This is one state machine without side effects: it
 //! reads no clock, opens no socket and writes no log, so tests run exactly the code that ships.
 //!
+//! This crate is the inside of `vipd` and `vipctl`, and no library to build on. The public names of 0.6.0
+//! and earlier releases stay, but nothing that has been added since is an interface.
+//!
 //! # One step
 //!
 //! [`Node::step`] takes the time and an [`Event`](node::event::Event), and appends [`Action`](node::event::Action)s.

@@ -34,8 +34,11 @@ pub mod model {
     pub use crate::node::event::reach;
     pub use crate::node::event::routing;
 
-    /// What the kernel knows about the connections of a proxy.
-    pub use crate::health::progress as activity;
+    /// 0.5.0 and 0.6.0 had different modules under this name.
+    pub mod activity {
+        pub use crate::health::progress::*;
+        pub use crate::node::event::activity::*;
+    }
 }
 
 pub mod network {

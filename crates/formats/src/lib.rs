@@ -1,5 +1,8 @@
 //! Turns bytes and text into values and back, without any effects.
 //!
+//! This crate is the inside of `vipd` and `vipctl`, and no library to build on. The public names of 0.6.0
+//! and earlier releases stay, but nothing that has been added since is an interface.
+//!
 //! [`types`] has the units and identifiers. The parsers in [`wire`] accept any bytes. A
 //! [`config::Config`] is valid once it exists, and each mistake in a file is reported with its place.
 

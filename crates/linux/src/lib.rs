@@ -1,5 +1,8 @@
 //! Everything outside of the process. IMPURE, but makes no decisions.
 //!
+//! This crate is the inside of `vipd` and `vipctl`, and no library to build on. The public names of 0.6.0
+//! and earlier releases stay, but nothing that has been added since is an interface.
+//!
 //! The core thread may use the [clock](system::clock), its [mailbox](system::wake), the sockets
 //! [to the voters](net::peer) and an open [port](net::port), which never block. Anything that may
 //! wait for the kernel's network lock runs on the threads of [`net::worker`] and [`net::netlink`].

@@ -1,5 +1,7 @@
 //! The kit with which tests, benchmarks and the fuzzer drive the shipped `Node`.
 //!
+//! This crate belongs to the tests of `vipd`, and is no library to build on. Nothing in it is an interface.
+//!
 //! [`host::Host`] is the fake host: kernel, gate, proxy and disk. It knows what each action does,
 //! but not when. A driver adds the time:
 //!

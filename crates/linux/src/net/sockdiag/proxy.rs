@@ -26,7 +26,7 @@ const CGROUP: u16 = 21;
 const CGROUP_IS: u8 = 13;
 /// The attribute `INET_DIAG_SKV6ONLY`, which only listeners of IPv6 have.
 const V6_ONLY: u16 = 11;
-const FAMILIES: [i32; 2] = [libc::AF_INET, libc::AF_INET6];
+pub(super) const FAMILIES: [i32; 2] = [libc::AF_INET, libc::AF_INET6];
 const SYN_SENT: u32 = 2;
 /// The states of connections that may take a slot of the proxy.
 const OPEN: u32 =
@@ -69,7 +69,7 @@ pub fn connections(listeners: &[Listener]) -> io::Result<Vec<Connection>> {
     Ok(found)
 }
 
-fn dump(
+pub(super) fn dump(
     families: [i32; 2],
     states: u32,
     cgroup: Option<u64>,
