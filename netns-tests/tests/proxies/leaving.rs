@@ -202,6 +202,21 @@ fn a_check_of_the_floating_address_does_not_end_a_drain() -> Result {
     Ok(())
 }
 
+#[test]
+fn a_check_of_the_floating_address_lets_a_draining_host_take_over_again() -> Result {
+    let site = Site::with("own-check-back", 2, APPLICATIONS, "")?;
+    site.append("[[check]]\nname = \"site\"\nhttp = \"http://192.168.34.85/plain\"\n");
+    let (holder, backup) = site.settle();
+    let mut client = BufReader::new(site.wait_for_connection()?);
+
+    begin_long_drain(&site, holder);
+    site.machines[holder].wait_until("vipctl status --all | grep -q 'while it drains'");
+    site.machines[backup].sh("systemctl stop nginx");
+    site.machines[holder].wait_until("vipctl events | grep -q 'now on.*cannot serve'");
+    get(&mut client, "plain");
+    Ok(())
+}
+
 /// Returns while the holder still drains.
 fn begin_long_drain(site: &Site, holder: usize) {
     let machine = &site.machines[holder];

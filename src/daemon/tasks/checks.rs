@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 use vipd_core::health::check::CheckResult;
-use vipd_core::health::progress::{Grace, Watched};
+use vipd_core::health::progress::{Clues, Grace, Watched};
 use vipd_core::health::runs::{CheckRun, CheckRuns, RunOutcome};
 use vipd_core::monitoring::status::{CheckStatus, GroupStatus, Status};
 use vipd_core::node::event::Event;
@@ -47,6 +47,9 @@ const TICK: Duration = Duration::from_secs(1);
 
 /// How often a check is tried until it passes in a boot.
 const BOOT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What a check finds while it is shut out.
+const PAUSED: &str = "not tried, because this host cannot reach that address while it drains";
 
 pub(crate) struct Checks {
     inbox: Inbox,
@@ -221,6 +224,7 @@ async fn run(
 ) {
     let mut runs = CheckRuns::new(&check);
     let mut is_first = true;
+    let mut is_paused = false;
     let mut draw = random::word();
     let mut unit = None;
     let mut passed_at = clock::now();
@@ -232,10 +236,19 @@ async fn run(
 
         runs.begin(shared.run_now_requested.swap(false, Ordering::Relaxed));
         let began = clock::now();
-        let (passed, found) = match prober.probe(check.timeout).await {
-            Ok(found) => (Some(true), found),
-            Err(ProbeError::Failed(found)) => (Some(false), found),
-            Err(ProbeError::Unknown(found)) => (None, found),
+        // A check that is shut out keeps its pass, so that this host can still replace a failing holder.
+        is_paused = is_paused && is_shut_out(&shared, &inbox).await;
+        let mut answer = if is_paused { None } else { Some(prober.probe(check.timeout).await) };
+        if matches!(answer, Some(Err(ProbeError::Failed(_)))) && !runs.has_failed() {
+            is_paused = is_shut_out(&shared, &inbox).await;
+            answer.take_if(|_| is_paused);
+        }
+
+        let (passed, found) = match answer {
+            None => (Some(true), PAUSED.to_owned()),
+            Some(Ok(found)) => (Some(true), found),
+            Some(Err(ProbeError::Failed(found))) => (Some(false), found),
+            Some(Err(ProbeError::Unknown(found))) => (None, found),
         };
         let took = clock::now().since(began);
 
@@ -248,14 +261,7 @@ async fn run(
         }
         is_first = false;
 
-        if passed == Some(false) && is_shut_out(&shared, &inbox).await {
-            while is_shut_out(&shared, &inbox).await {
-                sleep(TICK).await;
-            }
-            continue;
-        }
-
-        let mut clues = prober.clues();
+        let mut clues = if is_paused { Clues::default() } else { prober.clues() };
         if passed == Some(true) {
             passed_at = began;
         } else if clues.grace == Some(Grace::Reload) {
