@@ -193,7 +193,6 @@ impl ClientProbe {
             }
             ProbeEvent::ClientOfOtherPort(id, address) => {
                 if let Some(probe) = self.groups.get_mut(&id) {
-                    probe.tenure.record_client_of_other_port();
                     probe.reachability.record_use(address, Use::OtherPorts);
                 }
             }

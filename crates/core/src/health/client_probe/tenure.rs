@@ -30,8 +30,8 @@ const CONFIRMED_AFTER: Duration = Duration::from_secs(5);
 struct OwnAddresses {
     of_holder: Option<Reply>,
     accepts_on_ready_backup: bool,
-    /// The holder's proxy listens for the floating address, too.
-    has_listener: bool,
+    /// The holder's proxy does not listen for the floating address, and that of a ready backup does.
+    lacks_listener: bool,
 }
 
 /// One time as the holder.
@@ -41,8 +41,6 @@ pub(super) struct Tenure {
     began: Option<(Instant, Option<u16>)>,
     /// A client or a backup has got through, or that cannot be ruled out.
     may_be_reached: bool,
-    /// Clients come to another port, from which NAT may hand them to the watched one.
-    has_other_clients: bool,
     watched_until: Instant,
     /// What the backups get on the floating addresses, by the hash of each name, with the time of receipt.
     replies: BTreeMap<u64, (Reply, Instant)>,
@@ -61,10 +59,6 @@ impl Tenure {
 
     pub(super) fn record_client(&mut self) {
         self.may_be_reached = true;
-    }
-
-    pub(super) fn record_client_of_other_port(&mut self) {
-        self.has_other_clients = true;
     }
 
     pub(super) fn record_reply(&mut self, now: Instant, backup: u64, reply: Reply) {
@@ -93,10 +87,7 @@ impl Tenure {
 
         // A firewall that names only the floating address probably has the same rule on every host.
         let is_own_fault = |own: OwnAddresses| match floating {
-            Some(Reply::Refused) if own.of_holder == Some(Reply::Accepted) => {
-                !own.has_listener && !self.has_other_clients
-            }
-            Some(Reply::Refused) => true,
+            Some(Reply::Refused) => own.lacks_listener || own.of_holder != Some(Reply::Accepted),
             Some(Reply::Nothing) => own.of_holder == Some(Reply::Nothing),
             Some(Reply::Accepted) | None => false,
         };
@@ -160,10 +151,15 @@ impl ClientProbe {
                 let reply = probe.comparison.reply(name_hash(&host.voter_name(node)), port);
                 matches!(answer, Some((Answer::Yes, _))) && reply == Some(Reply::Accepted)
             };
+            let better: Vec<_> =
+                host.fit_successors(now, group).iter().filter(|node| is_better(*node)).collect();
+            let listens = |node: &VoterIx| {
+                probe.comparison.has_port(name_hash(&host.voter_name(*node)), port)
+            };
             let own = OwnAddresses {
                 of_holder: probe.comparison.reply(me, port),
-                accepts_on_ready_backup: host.fit_successors(now, group).iter().any(is_better),
-                has_listener: probe.comparison.has_own_port(port),
+                accepts_on_ready_backup: !better.is_empty(),
+                lacks_listener: !probe.comparison.has_own_port(port) && better.iter().any(listens),
             };
             if let Some(since) = probe.tenure.judge(now, Some(own).filter(|_| !must_stay)) {
                 probe.reachability.give_way(now, port, since);

@@ -9,7 +9,6 @@ use vipd_core::monitoring::status::Ready;
 use vipd_core::monitoring::verdict::State;
 use vipd_core::node::event::decisions::{About, Topic};
 use vipd_core::node::event::{Event, ProbeEvent};
-use vipd_formats::types::GroupId;
 use vipd_formats::wire::peer::fact::BackendId;
 use vipd_sim::client_network::Drops;
 use vipd_sim::order;
@@ -379,12 +378,7 @@ fn a_rule_that_rejects_the_watched_port_only_on_the_floating_address_moves_nothi
 fn each_host_that_refuses_on_the_floating_address_is_tried_once() {
     for mut story in clusters("nginx", PROGRESS) {
         story.boot(0);
-        story.pass(S);
         story.world.clients_network.refuses = [true; 3];
-        for host in story.nodes() {
-            let ports = [("lb".to_owned(), Vec::new())].into();
-            story.world.step(host, Event::ClientProbe(ProbeEvent::ProxyPorts(ports)));
-        }
         story.pass(120 * S);
         story.stays(20 * 60 * S);
     }
@@ -424,14 +418,13 @@ fn a_holder_that_the_backups_never_reached_stays_if_anything_speaks_for_it() {
 #[test]
 fn a_backup_that_hears_only_adverts_replaces_a_holder_with_a_lower_score() {
     let [mut story, _] = clusters("nginx", &format!("{PROGRESS}{SCORE}"));
-    let (holder, backup) = (story.used(), 1 - story.used());
     story.world.filters.messages = [true; 3];
     story.pass(30 * S);
-    assert_eq!(story.used(), holder);
+    assert_eq!(story.used(), 0);
 
-    story.world.machine(holder).broken.insert("score".to_owned());
+    story.world.machine(0).broken.insert("score".to_owned());
     story.pass(15 * S);
-    assert_eq!(story.used(), backup);
+    assert_eq!(story.used(), 1);
 }
 
 #[test]
@@ -464,16 +457,18 @@ fn a_stopped_haproxy_has_lost_no_backend() {
     }
 }
 
+/// As with a port for monitoring, or behind NAT.
 #[test]
-fn a_holder_without_a_listener_for_the_floating_address_stays_if_nat_brings_it_clients() {
+fn a_holder_stays_if_no_host_listens_for_the_floating_address() {
     for mut story in clusters("nginx", PROGRESS) {
         story.refuse_on_floating_address();
-        let ports = [("lb".to_owned(), Vec::new())].into();
-        story.world.step(1, Event::ClientProbe(ProbeEvent::ProxyPorts(ports)));
+        for host in story.nodes() {
+            let ports = [("lb".to_owned(), Vec::new())].into();
+            story.world.step(host, Event::ClientProbe(ProbeEvent::ProxyPorts(ports)));
+        }
+        story.pass(30 * S);
 
         story.move_to(1);
-        let client = ProbeEvent::ClientOfOtherPort(GroupId::FIRST, [192, 0, 2, 9].into());
-        story.world.step(1, Event::ClientProbe(client));
         story.stays(120 * S);
     }
 }
