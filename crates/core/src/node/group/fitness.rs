@@ -8,6 +8,7 @@ use vipd_formats::config::{Effect, Run};
 use vipd_formats::types::{Instant, Priority};
 
 use crate::health::check::{CheckResult, CheckState};
+use crate::health::damping::Streak;
 use crate::health::fitness::{ClientLimits, replacement_time};
 use crate::health::rank::Rank;
 use crate::health::standing::{self, Facts, ProxyFact, Standing};
@@ -334,6 +335,10 @@ impl Group {
     pub(super) fn note_fitness(&mut self, now: Instant, out: &mut Out<'_>) {
         let unfit_since = self.fitness.unfit_since;
         self.fitness.update(now, self.penalty(), &self.health, self.lifecycle.held_since());
+        if self.forbidden().is_some() || self.is_in_maintenance() {
+            // Somebody may be at work on this host.
+            self.fitness.streak = Streak::default();
+        }
 
         match (self.is_fit(), unfit_since) {
             (false, None) => self.note(now, why::unfit_words(self), out),

@@ -391,6 +391,20 @@ fn a_backup_whose_check_keeps_failing_is_reported_once() {
 }
 
 #[test]
+fn work_on_a_host_in_standby_is_no_series_of_failures() {
+    for mut story in with_check(APPLICATION) {
+        let backup = story.draw_backup();
+        story.begin(Happening::Standby(backup), 2 * MINUTE);
+        for is_broken in [true, false].repeat(6) {
+            story.set_broken(backup, "app", is_broken);
+            story.run(9 * S).unwrap();
+            assert!(!story.warns(backup, "keeps-failing"));
+        }
+        story.expect(5 * MINUTE, NOTHING);
+    }
+}
+
+#[test]
 fn a_backup_whose_proxy_keeps_crashing_is_reported_once() {
     for mut story in started(&Shape::ALL) {
         let backup = story.draw_backup();
