@@ -160,3 +160,24 @@ fn a_pair_whose_backup_receives_nothing_is_not_safe() -> Result {
     }
     site.wait_for_connection().map(drop)
 }
+
+#[test]
+fn init_watches_no_port_of_a_service_on_the_own_address_behind_nat() -> Result {
+    let (site, holder, _) = pair("redirect")?;
+    let (machine, own) = (&site.machines[holder], format!("192.168.34.{}", 132 + holder));
+    machine.sh(&format!(
+        "systemctl stop vipd; sed -i 's/listen 80/listen {own}:8080/' /etc/nginx/nginx.conf
+         systemctl restart nginx"
+    ));
+    let has_port = || {
+        machine.sh("rm /etc/vipd/vipd.toml /etc/vipd/secret; vipctl init --address 192.168.34.86 other=192.168.34.140");
+        machine.sh("cat /etc/vipd/vipd.toml").contains("\nport = 8080")
+    };
+    assert!(has_port());
+
+    let chain = "type nat hook prerouting priority dstnat; tcp dport 80 redirect to :8080;";
+    let table = format!("table ip site {{ chain arriving {{ {chain} }}; }}");
+    assert!(site.hosts[holder].run(&["nft", &table])?.status.success());
+    assert!(!has_port());
+    Ok(())
+}

@@ -6,6 +6,7 @@ use std::time::Duration;
 use vipd_formats::config::{Postgresql, Probe, Product, UnitProgress};
 use vipd_linux::check::{ProbeError, Prober};
 use vipd_linux::net::local::is_here;
+use vipd_linux::net::nat;
 
 use super::service::{Service, takes_clients_of};
 
@@ -115,9 +116,10 @@ async fn of_proxy(service: &Service, address: IpAddr) -> Vec<Proposal> {
     all.sort_by_key(|at| (at.ip().is_loopback(), !is_web_port(at), at.port()));
     let is_public = |at: &&SocketAddr| at.ip().is_unspecified() || at.ip() == address;
     // A service that binds single addresses gets its port all the same, so that the probe sees it refuse.
-    let has_public = all.iter().any(|at| is_public(&at));
+    // Behind NAT, its clients may well use another one.
+    let needs_public = all.iter().any(|at| is_public(&at)) || nat::may_redirect();
     let is_meant =
-        |at: &&SocketAddr| if has_public { is_public(at) } else { !at.ip().is_loopback() };
+        |at: &&SocketAddr| if needs_public { is_public(at) } else { !at.ip().is_loopback() };
     let of_clients = all.iter().filter(is_meant).filter(|at| !service.is_side_page(at.port()));
     // Beside HTTPS, port 80 usually only redirects.
     let merit = |at: &&SocketAddr| (!takes_clients_of(address, **at), at.port() != 443);

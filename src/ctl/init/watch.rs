@@ -265,11 +265,7 @@ fn obstacles(service: &Service, address: IpAddr) -> Vec<String> {
         ));
     }
     if let Some(why) = service.why_unreachable(address) {
-        found.push(format!(
-            "{why}. Let it listen on all addresses of {}. If NAT hands the clients to it, remove `port` from \
-             its check instead.",
-            Family::of(address)
-        ));
+        found.push(format!("{why}. Let it listen on all addresses of {}.", Family::of(address)));
     }
     let all = service.addresses(address);
     if service.files.loses_source && !all.iter().any(|at| at.ip() == address) {

@@ -21,13 +21,12 @@ use vipd_formats::types::IfIndex;
 
 use crate::net::netlink::attributes::ip_bytes;
 use crate::net::nftables::{
-    ARP, Field, INET, IPV4, IPV6, POSTROUTING, SetChange, Table, Tables, go_to, verdict,
+    ARP, Field, INET, IPV4, IPV6, POSTROUTING, PREROUTING, SetChange, Table, Tables, go_to, verdict,
 };
 
 use super::error::GateError;
 
 // linux/netfilter.h, linux/netfilter_arp.h
-const INET_PREROUTING: u32 = 0;
 const INET_INPUT: u32 = 1;
 const ARP_INPUT: u32 = 0;
 const ARP_OUTPUT: u32 = 1;
@@ -185,7 +184,7 @@ fn keys<'a>(addresses: impl Iterator<Item = &'a IpAddr>) -> [BTreeSet<Vec<u8>>; 
 fn drop_unmarked(inet: &mut Table, arp: &mut Table) {
     let unmarked = Field::Priority.is_not(&PROOF.to_ne_bytes());
     let (from_bridge, discard) = (Field::IncomingKind.is(BRIDGE), verdict(libc::NF_DROP));
-    inet.chain("in", "filter", INET_PREROUTING, FIRST);
+    inet.chain("in", "filter", PREROUTING, FIRST);
     inet.chain("bridged", "filter", INET_INPUT, FIRST);
     for name in ["in-unmarked", "bridged-unmarked", "drop-unless-bridged"] {
         inet.branch(name);

@@ -21,7 +21,7 @@ use crate::system::file;
 
 use super::conntrack::{self, TCP, UDP};
 use super::netlink::attributes::ip_bytes;
-use super::nftables::{Field, INET, IPV4, IPV6, POSTROUTING, Tables};
+use super::nftables::{Field, INET, IPV4, IPV6, POSTROUTING, PREROUTING, Tables};
 
 /// Before other chains: `srcnat` is 100, and the kernel allows no less than -199.
 const PRIORITY: i32 = -199;
@@ -155,6 +155,13 @@ impl RuleChanges {
             }
         }
     }
+}
+
+/// Whether NAT may hand the clients of an address to another address or port. Only root can tell.
+pub fn may_redirect() -> bool {
+    let has_chain = Tables::open("vipd", &[INET], &[])
+        .and_then(|mut tables| tables.has_foreign_chain("nat", PREROUTING));
+    has_chain.unwrap_or(false) || has_legacy_nat()
 }
 
 /// Whether iptables-legacy may translate: it has its table, and connections are tracked.

@@ -48,6 +48,8 @@ pub(crate) const INET: u8 = 1;
 pub(crate) const IPV4: u8 = 2;
 pub(crate) const ARP: u8 = 3;
 pub(crate) const IPV6: u8 = 10;
+/// The first hook of an incoming IP packet.
+pub(crate) const PREROUTING: u32 = 0;
 /// The last hook of an outgoing IP packet.
 pub(crate) const POSTROUTING: u32 = 4;
 /// The prefix of the table names of every vipd.
