@@ -115,6 +115,8 @@ pub(super) async fn apply_text(
     if let Some(removal) = &removal {
         // A file that will be refused must move nothing.
         let plan = client.apply(&asked, text).await?;
+        // Somebody may apply another file during the drain.
+        asked.base.get_or_insert(plan.base);
         if plan.hosts.iter().all(|host| host.state != FileState::Edited) {
             removal.drain(common, &client).await.map_err(|why| {
                 Failure::Other(format!("{why}\nThe file was not applied, so no host was removed"))
