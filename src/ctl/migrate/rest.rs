@@ -96,7 +96,7 @@ fn served_groups<'a>(config: &'a Config, services: &'a [Service]) -> Vec<Served<
             // `init` passes over a service that does not run.
             let choice = if best.is_empty() { reached } else { best };
             let [service] = *choice.as_slice() else { return None };
-            let is_exclusive = service.needs(address) || may_need_one_host(&service.unit, &hooks);
+            let is_exclusive = service.needs(address) || may_need_one_host(config, &service.unit);
             let run = if is_exclusive { Run::Active } else { Run::Always };
             Some(Served { group, service, address, run })
         });
@@ -108,10 +108,11 @@ fn served_groups<'a>(config: &'a Config, services: &'a [Service]) -> Vec<Served<
 
 /// Whether notify scripts keep a service off the backups, and may have a reason. A proxy can run on every
 /// host, but a server of DHCP, for example, cannot.
-fn may_need_one_host(unit: &str, hooks: &[Commands]) -> bool {
+fn may_need_one_host(config: &Config, unit: &str) -> bool {
     let is_no_proxy =
         matches!(Product::named(unit), Product::Dns | Product::Database | Product::Unknown);
-    is_no_proxy && hooks.iter().any(|hook| hook.stops(unit))
+    let mut of_backup = config.hooks.iter().filter(|hook| hook.is_own_script_for(&[On::Backup]));
+    is_no_proxy && of_backup.any(|hook| Commands::of_hook(hook).stops(unit))
 }
 
 /// A unit that runs only on a holder can belong to only one group.
@@ -238,6 +239,13 @@ async fn steps(
         steps.push(with_lines(&place, &lines.join("\n")));
 
         let proposals = propose(one.service, one.address).await;
+        if one.run == Run::Active && !one.service.needs(one.address) {
+            remarks.insert(format!(
+                "Your scripts seem to stop {0} on a backup, so these steps run it only on the holder. If it may \
+                 run on every host, leave `run = \"active\"` out, and enable {0} instead of disabling it.",
+                one.unit()
+            ));
+        }
         remarks.extend(blind_spots(one.service, one.address, &proposals));
         checks.add(one.group, proposals);
     }
@@ -335,19 +343,19 @@ mod tests {
 
     #[test]
     fn only_a_service_that_is_no_proxy_and_that_a_script_stops_stays_off_the_backups() {
-        for (verb, unit, expected) in [
-            ("stop", "dnsmasq.service", true),
-            ("restart", "dnsmasq.service", false),
-            ("stop", "haproxy.service", false),
+        for (on, verb, unit, expected) in [
+            ("backup", "stop", "dnsmasq.service", true),
+            ("fault", "stop", "dnsmasq.service", false),
+            ("backup", "restart", "dnsmasq.service", false),
+            ("backup", "stop", "haproxy.service", false),
         ] {
             let file = format!(
                 "cluster = {{ name = 'c' }}\n[[node]]\nname = 'a'\naddress = '192.0.2.1'\n\
                  [[group]]\nname = 'lb'\nvrid = 1\naddresses = ['192.0.2.9/24']\n\
-                 [[hook]]\nrun = ['/usr/bin/systemctl', '{verb}', '{unit}']\non = ['backup']\n"
+                 [[hook]]\nrun = ['/usr/bin/systemctl', '{verb}', '{unit}']\non = ['{on}']\n"
             );
             let (config, _) = vipd_formats::config::parse(&file).unwrap();
-            let hooks: Vec<_> = config.hooks.iter().map(Commands::of_hook).collect();
-            assert_eq!(may_need_one_host(unit, &hooks), expected, "{verb} {unit}");
+            assert_eq!(may_need_one_host(&config, unit), expected, "{on}: {verb} {unit}");
         }
     }
 }

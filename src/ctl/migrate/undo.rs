@@ -120,7 +120,7 @@ fn refuse_obstacles(found: &[String]) -> Result<(), Failure> {
 
     Err(Failure::Other(format!(
         "this host cannot go back to keepalived yet, so nothing was changed.\n  - {}.\nIn an emergency, \
-         --force goes back anyway",
+         --force goes back anyway. It is surest if you first stop vipd on every host",
         found.join(".\n  - ")
     )))
 }
