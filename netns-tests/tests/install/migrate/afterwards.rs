@@ -295,3 +295,18 @@ fn an_undo_that_leaves_two_holders_fails() -> Result {
     scene.machines[0].sh("systemctl stop keepalived");
     scene.wait_served_by("hap2")
 }
+
+#[test]
+fn a_migrated_backup_replaces_a_keepalived_whose_weighted_script_fails() -> Result {
+    const SCRIPT: &str =
+        "vrrp_script well {\nscript \"/usr/bin/test ! -e /etc/keepalived/ill\"\nweight 2\n}\n";
+    let file = |priority| {
+        SCRIPT.to_owned() + &instance("web", VIP.into(), priority, "track_script {\nwell\n}")
+    };
+    let scene = Scene::with_files("weighted", [file(101), file(100)])?;
+    scene.type_block(1, "console first");
+    scene.wait_served_by("hap1")?;
+
+    scene.machines[0].sh("touch /etc/keepalived/ill");
+    scene.wait_served_by("hap2")
+}
