@@ -184,8 +184,10 @@ impl Story {
         let (now, Monitors { served_at, last_attempt, .. }) = (self.world.now, &self.monitors);
         let is_told = last_attempt.is_some_and(|(at, is_open)| is_open || at >= *served_at);
         let has_queued = |host| self.receiver.last_queued(host).is_some_and(is_open_outage);
+        let has_had_time =
+            |host| self.runs(host) && now > self.monitors.hosts[host].booted_at + ALERT_WITHIN;
         let is_queued = self.nodes().any(|host| has_queued(host) && !self.world.is_connected(host))
-            && self.nodes().all(|host| has_queued(host) || !self.runs(host));
+            && self.nodes().all(|host| has_queued(host) || !has_had_time(host));
         if now <= *served_at + ALERT_WITHIN || is_told || is_queued {
             return Ok(());
         }
