@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use vipd_formats::config::Config;
+use vipd_formats::config::{Check, Config};
 use vipd_formats::types::Instant;
 
 /// For so long, another host may still report the result of an older check with the same name.
@@ -37,7 +37,8 @@ impl NewChecks {
             let new_since = before.get(name).copied();
             let is_trusted = shows_outage(name) || may_be_renamed;
 
-            if !old.checks.contains(check) && !is_trusted {
+            let is_known = old.checks.iter().any(|known| differ_only_in_pace(known, check));
+            if !is_known && !is_trusted {
                 self.0.insert(name.clone(), now);
             } else if let Some(since) = new_since {
                 self.0.insert(name.clone(), since);
@@ -56,4 +57,10 @@ impl NewChecks {
     pub(crate) fn contains(&self, check: &str) -> bool {
         self.0.contains_key(check)
     }
+}
+
+/// How often a check runs cannot make it fail.
+fn differ_only_in_pace(old: &Check, new: &Check) -> bool {
+    let Check { interval, fast_interval, rise, fall, .. } = *old;
+    old.name == new.name && *old == Check { interval, fast_interval, rise, fall, ..new.clone() }
 }

@@ -246,6 +246,11 @@ fn a_woken_holder_does_not_announce_on_grants_from_before_its_pause() {
 }
 
 #[test]
+fn a_check_that_only_gets_another_interval_still_shows_an_outage() {
+    Story::new(2249).play(Story::any_scene).unwrap();
+}
+
+#[test]
 fn a_working_host_serves() {
     let Tally { played, excused } = search(150, Story::new, |story| story.play(Story::any_scene));
     assert!(excused <= 1 + played / 20, "too many stories need an excuse");
