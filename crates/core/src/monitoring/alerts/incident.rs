@@ -188,7 +188,7 @@ impl Incident {
             (Sight::Blind, _) => self.while_blind(poll, verdict),
             (Sight::Awaited, _) => return None,
             (Sight::Clear, _) if !verdict.is_sure(poll.now) => return None,
-            (Sight::Clear, Some(since)) => self.while_down(poll, since),
+            (Sight::Clear, Some(since)) => self.while_down(poll, verdict, since),
             (Sight::Clear, None) if poll.group.state == State::NotServed => None,
             (Sight::Clear, None) => self.while_served(poll, verdict),
         };
@@ -349,12 +349,19 @@ impl Incident {
     }
 
     /// Returns news, and since when they are true.
-    fn while_down(&mut self, poll: &Poll<'_>, since: Instant) -> Option<(News<'static>, Instant)> {
+    fn while_down(
+        &mut self,
+        poll: &Poll<'_>,
+        verdict: &LastingVerdict,
+        since: Instant,
+    ) -> Option<(News<'static>, Instant)> {
         // The end of the outage tells a move, but not that the database has another primary.
         if !poll.follows_primary {
             self.moves_from = poll.now;
         }
-        if !self.may_raise_outage(poll) || poll.group.state != State::NotServed {
+        // A host that is cut off for the second time still has its verdict from the first.
+        let is_certain = poll.group.state == State::NotServed && !verdict.is_outage_in_doubt();
+        if !self.may_raise_outage(poll) || !is_certain {
             return None;
         }
 

@@ -137,6 +137,11 @@ impl LastingVerdict {
         self.down.is_on.then_some(self.down.since)
     }
 
+    /// Whether recent polls have found the group served, although it still counts as DOWN.
+    pub(super) fn is_outage_in_doubt(&self) -> bool {
+        self.down.is_on && self.down.against > 0
+    }
+
     /// Since when this host cannot know whether the group is served, if that has lasted.
     pub(super) fn blind_since(&self) -> Option<Instant> {
         self.blind.is_on.then_some(self.blind.since)
