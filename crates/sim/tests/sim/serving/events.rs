@@ -137,6 +137,10 @@ impl Story {
 
     /// Lets something happen now, and repairs it after `time`.
     pub(super) fn begin(&mut self, what: Happening, time: Duration) {
+        // The world delays the news of a carrier at random, and a kernel would not reorder them.
+        let has_link_news = matches!(what, Happening::SwitchOut { .. } | Happening::LinkDown(_));
+        let time = if has_link_news { time.max(MS) } else { time };
+
         self.tell(&what, &format!("for {time:?}"));
         self.repairs.push(self.world.now + time, what.clone());
 

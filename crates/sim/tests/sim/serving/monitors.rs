@@ -95,7 +95,10 @@ impl Story {
         // The time for an alert does not run while the only nodes that are left stand still.
         let stands_still = self.nodes().any(|node| self.world.is_paused(node))
             && !self.nodes().any(|node| self.runs(node));
-        if is_served || stands_still {
+        // Nor while all of them have lost their link, so that none reaches a receiver.
+        let has_link = |node| self.runs(node) && self.world.hosts[node].carrier;
+        let lack_link = self.nodes().any(|node| self.runs(node)) && !self.nodes().any(has_link);
+        if is_served || stands_still || lack_link {
             self.monitors.served_at = now;
         }
         if !is_served || self.repairs.next_time().is_some() {

@@ -147,7 +147,9 @@ impl Story {
                 self.watch.able_at[node] = now;
             }
 
-            if self.nodes().any(|other| self.fails_more_checks(node, other)) {
+            // An overload fails the check of the proxy only where the clients are.
+            let is_overloaded = self.world.service().overload.is_some() && node == self.used();
+            if is_overloaded || self.nodes().any(|other| self.fails_more_checks(node, other)) {
                 self.watch.worse_at[node] = now;
             }
 

@@ -172,11 +172,15 @@ impl Story {
                 .world
                 .now
                 .since(moves.last().copied().unwrap_or(self.world.service().connected_since));
+            let earlier_moves = self.world.service().moves;
             self.run(S / 2)?;
 
-            // `preempt` takes the address from a holder whose checks have not failed yet.
-            let seemed_healthy = held_for < overload.fills_after + NOTICED_AFTER;
-            if self.preempts() && self.used() < old && seemed_healthy {
+            // `preempt` takes the address from a holder whose checks have not failed yet, or not since
+            // a restart in place. That may be one that has only just got it.
+            let seemed_healthy =
+                held_for < overload.fills_after + NOTICED_AFTER || self.restarts_proxy();
+            let has_moved_twice = self.world.service().moves > earlier_moves + 1;
+            if self.preempts() && ((self.used() < old && seemed_healthy) || has_moved_twice) {
                 moves.clear();
             } else if self.used() != old {
                 moves.push(self.world.now);
