@@ -179,7 +179,7 @@ fn a_holder_that_cannot_be_fenced_is_not_safe_until_its_device_is_no_longer_aske
             Ok(status.split_whitespace().collect::<Vec<_>>().join(" ").contains(words))
         })
     };
-    wait_for(&mut bed, "NOT SAFE IF ANOTHER HOST FAILS")?;
+    wait_for(&mut bed, "NOT SAFE IF A HOST FAILS")?;
     wait_for(&mut bed, "(cannot-fence")?;
 
     set_check(&mut bed, "never")?;
