@@ -62,5 +62,5 @@ impl NewChecks {
 /// How often a check runs cannot make it fail.
 fn differ_only_in_pace(old: &Check, new: &Check) -> bool {
     let Check { interval, fast_interval, rise, fall, .. } = *old;
-    old.name == new.name && *old == Check { interval, fast_interval, rise, fall, ..new.clone() }
+    *old == Check { interval, fast_interval, rise, fall, ..new.clone() }
 }

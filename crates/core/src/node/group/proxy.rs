@@ -67,7 +67,7 @@ impl Group {
     }
 
     pub(super) fn restart_in_place(&mut self, now: Instant, out: &mut Out<'_>) {
-        // A check of the floating address fails during a drain, and a restart would cut the clients.
+        // A restart would cut the clients of a drain, and a check may fail only because of that drain.
         if self.is_draining() {
             return self.health.count_all_failures();
         }
