@@ -199,9 +199,12 @@ impl Story {
 }
 
 /// After an outage of the switch, a check of a remote server passes first on the backup of a pair.
+/// A link is down for no time. An overload comes with `preempt`, or beside a failure of all hosts.
 #[test]
-fn the_story_that_only_a_long_search_has_found() {
-    Story::new(663).play(Story::any_scene).unwrap();
+fn the_stories_that_only_a_long_search_has_found() {
+    for seed in [663, 2697, 2420, 2925, 3281, 3058] {
+        Story::new(seed).play(Story::any_scene).unwrap();
+    }
 }
 
 /// The draining host of a pair takes the address from a rebooted holder, and gives it back at once.

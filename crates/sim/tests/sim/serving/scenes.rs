@@ -168,17 +168,13 @@ impl Story {
         let mut is_explained = false;
         while self.world.now < end {
             let old = self.used();
-            let held_for = self
-                .world
-                .now
-                .since(moves.last().copied().unwrap_or(self.world.service().connected_since));
+            let served_for = self.world.now.since(self.world.service().connected_since);
             let earlier_moves = self.world.service().moves;
             self.run(S / 2)?;
 
             // `preempt` takes the address from a holder whose checks have not failed yet, or not since
             // a restart in place. That may be one that has only just got it.
-            let seemed_healthy =
-                held_for < overload.fills_after + NOTICED_AFTER || self.restarts_proxy();
+            let seemed_healthy = served_for < overload.fills_after + NOTICED_AFTER;
             let has_moved_twice = self.world.service().moves > earlier_moves + 1;
             if self.preempts() && ((self.used() < old && seemed_healthy) || has_moved_twice) {
                 moves.clear();
