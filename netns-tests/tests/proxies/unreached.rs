@@ -1,6 +1,6 @@
 //! The address comes back from a host that nobody reaches, and stays with one that only looks so.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use netns_tests::three_nodes::VIP;
 use netns_tests::{Host, Result, pause, wait_until};
@@ -112,6 +112,31 @@ fn firewalls_that_admit_only_a_cdn_are_safe_and_move_nothing() -> Result {
         wait_ok_and_safe(machine)?;
     }
     site.wait_for_connection().map(drop)
+}
+
+/// The hosts get the same packets as if the old holder admitted the client, and the new one shut it out
+/// by mistake. So vipd cannot notice that mistake without overruling this move.
+#[test]
+fn a_move_stands_while_a_site_goes_behind_a_cdn_and_direct_clients_are_dropped() -> Result {
+    const ONLY_QUIET_CDN: &str = "ip saddr != 192.168.34.11 tcp dport 80 drop";
+
+    let (site, old, new) = pair("behind-cdn")?;
+    add_rule(&site.hosts[old], "ip saddr 192.168.34.128/25 tcp dport 80 drop")?;
+    add_rule(&site.hosts[new], ONLY_QUIET_CDN)?;
+    assert_address_stays(&site, old);
+    site.wait_for_connection()?;
+
+    site.machines[old].sh(&format!("vipctl wait && vipctl move lb hap{}", new + 1));
+    wait_only_holder(&site, new)?;
+    add_rule(&site.hosts[old], ONLY_QUIET_CDN)?;
+
+    let (changes, began) = (site.changes(), Instant::now());
+    while began.elapsed() < WATCHED_FOR {
+        assert!(site.connect().is_err(), "a direct client is dropped");
+        pause(SECOND);
+    }
+    assert_eq!((site.holder(), site.changes()), (Some(new), changes));
+    site.machines.iter().try_for_each(wait_ok_and_safe)
 }
 
 #[test]
