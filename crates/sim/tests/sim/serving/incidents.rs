@@ -179,9 +179,10 @@ fn every_alert_is_true() {
 /// A host of a pair boots without a network while the other one serves. The link of a witness flaps.
 /// The backup of a pair takes over while it is cut off, and then receives but cannot send. A host boots
 /// while the only other one is cut off, and has its alarm in a queue. A host is cut off twice, a second apart.
+/// Every node that runs lacks its link.
 #[test]
 fn the_stories_that_only_a_long_search_has_found() {
-    for seed in [1105, 1062, 58, 507, 743, 35, 1293, 867, 1421, 2671] {
+    for seed in [1105, 1062, 58, 507, 743, 35, 1293, 867, 1421, 2671, 2486] {
         Story::of_incidents(seed).play_incidents(Story::any_incident).unwrap();
     }
 }
