@@ -554,9 +554,10 @@ fn faults_injected_on_purpose_are_noticed() {
 /// The scenes take turns. One is twenty times as long as the others and leaves little to chance, so
 /// it gives most of its turns to random faults.
 fn scene_in_storm(seed: u64) -> Scene {
-    let seed = usize::try_from(seed).unwrap();
-    let keeps_its_turn = (seed / SAFE_SCENES.len()).is_multiple_of(32);
-    match SAFE_SCENES[seed % SAFE_SCENES.len()] {
+    // A turn has several seeds in a row, because a scene may choose its cluster by their remainder.
+    let turn = usize::try_from(seed / any_two::KINDS).unwrap();
+    let keeps_its_turn = (turn / SAFE_SCENES.len()).is_multiple_of(32);
+    match SAFE_SCENES[turn % SAFE_SCENES.len()] {
         Scene::FrozenHolderOutlasts if !keeps_its_turn => Scene::FencingFaults,
         scene => scene,
     }
