@@ -241,6 +241,9 @@ fn the_address_leaves_a_hung_proxy_at_the_migration_threshold() -> Result {
 fn a_preferred_host_with_a_crashing_proxy_stays_backup_until_cleanup() -> Result {
     let mut scene = Scene::new("care-loop", "preempt = true\n", "", "")?;
     wait_until("the preferred host", 10 * SECOND, || Ok(scene.cluster.holders()? == [0]))?;
+    // Otherwise the backup that is ready first takes over, and the other one preempts it.
+    scene.cluster.ctl(0, &["wait"])?;
+
     let at = Stamp::now();
     let mut last = None;
     for n in 1..=3 {
