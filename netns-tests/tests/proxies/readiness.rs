@@ -8,7 +8,8 @@ use super::site::{SECOND, Site, request};
 fn wait_until_unsafe(site: &Site, reason: &str) {
     for machine in &site.machines {
         machine.wait_until(&format!("vipctl wait --timeout 1s 2>&1 | grep -q '{reason}'"));
-        machine.sh("vipctl status | grep -q 'NOT SAFE: hap2'; ! vipctl wait --timeout 1s");
+        machine.sh("vipctl status | grep -Eq 'NOT SAFE: (vipd on )?hap2'");
+        machine.sh("! vipctl wait --timeout 1s");
     }
 }
 
