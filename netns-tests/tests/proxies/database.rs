@@ -21,6 +21,8 @@ const WRITERS: u16 = 5000;
 const REPLICA: &str = "backend replica\n server statistics 127.0.0.1:7000 check";
 /// The `maxconn` of a server.
 const POOL: usize = 90;
+const REJECT: &str = "reject with tcp reset";
+const DROP: &str = "drop";
 
 struct Stack {
     site: Site,
@@ -34,8 +36,14 @@ struct Stack {
 impl Stack {
     /// The writers' port leads to `server_port` of the primary.
     fn start(label: &str, server_port: u16) -> Result<Self> {
+        Self::with(label, ":5432 check", &format!(":{server_port} check"))
+    }
+
+    /// HAProxy's file has `new` in place of `old`.
+    fn with(label: &str, old: &str, new: &str) -> Result<Self> {
         let haproxy = guide::document("conf/reference/haproxy.cfg");
-        let haproxy = haproxy.replace(":5432 check", &format!(":{server_port} check")) + REPLICA;
+        assert!(haproxy.contains(old), "HAProxy's file lacks {old:?}");
+        let haproxy = haproxy.replace(old, new) + REPLICA;
         let setup = format!(
             "cat >/etc/haproxy/haproxy.cfg <<'END'\n{haproxy}\nEND\nsystemctl restart haproxy"
         );
@@ -78,11 +86,11 @@ impl Stack {
         wait_until("a write", TIMEOUT, || write(&self.site, OF_KEEPALIVED)).map(drop)
     }
 
-    /// The primary refuses the holder on these ports.
-    fn reject_holder(&self, ports: &str) -> Result {
+    /// The primary's firewall keeps the holder from these ports.
+    fn block_holder(&self, ports: &str, verdict: &str) -> Result {
         let rules = format!(
             "add table inet wall; add chain inet wall in {{ type filter hook input priority 0; }}; \
-             add rule inet wall in ip saddr 192.168.34.{} tcp dport {{ {ports} }} reject with tcp reset",
+             add rule inet wall in ip saddr 192.168.34.{} tcp dport {{ {ports} }} {verdict}",
             132 + self.holder
         );
         assert!(self.database.run(&["nft", &rules])?.status.success());
@@ -142,8 +150,32 @@ fn a_dead_pooler_behind_a_healthy_patroni_is_down() -> Result {
 fn a_holder_that_the_primary_rejects_gives_way() -> Result {
     let stack = Stack::start("rejected", postgresql::PORT)?;
 
-    stack.reject_holder("5432")?;
+    stack.block_holder("5432", REJECT)?;
     stack.wait_for_writes()
+}
+
+#[test]
+fn a_holder_gives_way_when_haproxy_gives_up_on_a_silent_primary() -> Result {
+    let stack = Stack::start("silent", postgresql::PORT)?;
+
+    // Patroni still answers, so only the end of the check's own connection shows the fault.
+    stack.block_holder("5432", DROP)?;
+    stack.wait_for_writes()
+}
+
+#[test]
+fn a_waiting_connection_does_not_hide_that_haproxy_has_lost_the_primary() -> Result {
+    let stack = Stack::with("stale", "timeout connect 2s", "timeout connect 1m")?;
+    let _writer = stack.log_in(WRITERS)?;
+
+    // HAProxy soon turns new clients away, but goes on trying the primary for those that it has accepted.
+    stack.block_holder("5432, 8008", DROP)?;
+    let began = Stamp::now();
+    stack.wait_for_writes()?;
+
+    let outage = Stamp::now().since(began);
+    assert!(outage < 25 * SECOND, "{outage:?}: the check has sat out the 30 s of its connection");
+    Ok(())
 }
 
 #[test]
@@ -156,7 +188,7 @@ fn a_backup_with_slow_logins_replaces_a_holder_that_has_lost_the_primary() -> Re
     pause(5 * SECOND);
     assert_eq!(stack.site.changes(), changes);
 
-    stack.reject_holder("5432, 8008")?;
+    stack.block_holder("5432, 8008", REJECT)?;
     stack.wait_for_writes()
 }
 

@@ -1,7 +1,8 @@
 //! Keeps one connection of a `postgresql` check open across its runs.
 //!
 //! A run lasts a fraction of a second. A proxy may need many seconds to give up on its server, and a login
-//! may be slow. Only a check that stays on the line sees which of them it was.
+//! may be slow. Only a check that stays on the line sees which of them it was. After a long wait, however,
+//! that connection no longer shows what the proxy does with new clients.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +19,8 @@ use super::{Kind as _, Limit, ProbeResult};
 
 /// With the times of Debian's file, HAProxy tries a silent server for 20 s.
 const LONGEST_CALL: Duration = Duration::from_secs(30);
+/// Being turned away fails a check only 5 s after it began to wait, so an earlier second try would gain nothing.
+const LONG_WAIT: Duration = Duration::from_secs(4);
 
 /// What a run has heard.
 pub(super) enum Heard {
@@ -41,17 +44,26 @@ enum Call {
 pub(super) struct Line {
     server: Arc<Mutex<Server>>,
     call: Call,
+    /// Since when the calls have brought nothing but silence and late closes.
+    waits_since: Option<Instant>,
 }
 
 impl Line {
     pub(super) fn new(what: Postgresql) -> Self {
-        Self { server: Arc::new(Mutex::new(Server::new(what))), call: Call::None }
+        let server = Arc::new(Mutex::new(Server::new(what)));
+        Self { server, call: Call::None, waits_since: None }
+    }
+
+    /// Whether a connection is open, and the proxy may have changed its mind about new ones meanwhile.
+    pub(super) fn is_stale(&self) -> bool {
+        let has_waited_long = self.waits_since.is_some_and(|at| clock::now() >= at + LONG_WAIT);
+        has_waited_long && matches!(self.call, Call::Open { .. })
     }
 
     /// Waits for the open connection within `limit`, or for a new one if there is none.
     pub(super) async fn listen(&mut self, limit: &mut Limit) -> Heard {
         if matches!(self.call, Call::Open { since, .. } if clock::now() >= since + LONGEST_CALL) {
-            self.hang_up();
+            self.call = Call::None;
         }
         let is_new = matches!(self.call, Call::None);
         if is_new {
@@ -61,11 +73,14 @@ impl Line {
         if limit.run(self.ended(), "").await.is_err() {
             return Heard::Nothing;
         }
-        match std::mem::replace(&mut self.call, Call::None) {
-            Call::Ended(result) if is_new => Heard::Prompt(result),
-            Call::Ended(result) => Heard::Late(result),
-            Call::None | Call::Open { .. } => Heard::Nothing,
+        let Call::Ended(result) = std::mem::replace(&mut self.call, Call::None) else {
+            return Heard::Nothing;
+        };
+
+        if is_new || result.is_ok() {
+            self.waits_since = None;
         }
+        if is_new { Heard::Prompt(result) } else { Heard::Late(result) }
     }
 
     fn dial(&mut self, timeout: Duration) {
@@ -75,7 +90,9 @@ impl Line {
             let mut limit = Limit::after(Duration::from_hours(24) + timeout);
             server.lock().await.probe(&mut limit).await
         };
-        self.call = Call::Open { since: clock::now(), result: Box::pin(result) };
+        let now = clock::now();
+        self.call = Call::Open { since: now, result: Box::pin(result) };
+        self.waits_since.get_or_insert(now);
     }
 
     /// Waits until the connection has a result, and for ever if there is none. May be cancelled.
@@ -89,5 +106,6 @@ impl Line {
 
     pub(super) fn hang_up(&mut self) {
         self.call = Call::None;
+        self.waits_since = None;
     }
 }
