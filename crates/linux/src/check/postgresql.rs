@@ -36,6 +36,8 @@ pub(super) struct Server {
     needs_tls: bool,
     /// Whether a probe that does not learn the role has no result.
     needs_answer: bool,
+    /// Whether its connections end with a reset. After an orderly close, HAProxy keeps them in its queue.
+    resets: bool,
     /// Whether the last probe has found that the server takes no client at all. One that is only slow or
     /// full, or that rejects this login, may well serve its clients.
     refuses_clients: bool,
@@ -77,12 +79,17 @@ impl Server {
             tls: TlsFiles::IDLE,
             needs_tls: false,
             needs_answer: false,
+            resets: false,
             refuses_clients: false,
         }
     }
 
     pub(super) fn needing_answer(what: Postgresql) -> Self {
         Self { needs_answer: true, ..Self::new(what) }
+    }
+
+    pub(super) fn resetting(what: Postgresql) -> Self {
+        Self { resets: true, ..Self::new(what) }
     }
 
     async fn login(&mut self, limit: &mut Limit) -> Result<tokio_postgres::Config, String> {
@@ -117,7 +124,12 @@ impl Server {
     async fn dial(&mut self, limit: &mut Limit) -> Result<TcpStream, ProbeError> {
         let stream = tcp::connect(self.what.address, limit).await;
         self.refuses_clients = stream.as_ref().is_err_and(|failure| failure.is_refused);
-        Ok(stream?)
+
+        let stream = stream?;
+        if self.resets {
+            let _ = stream.set_zero_linger();
+        }
+        Ok(stream)
     }
 
     fn failed(&self, why: &str) -> ProbeError {
