@@ -118,10 +118,12 @@ impl Manager {
     /// Waits until every host is ready to serve.
     pub(super) fn wait_well(self, stack: &Stack, name: &str) -> Result {
         if self.is_vipd() {
-            // Each event begins without the proxy failures of the earlier ones.
+            // Each event begins without the proxy failures of the earlier ones. The status alone
+            // is OK before a host that has just booted may vote.
+            let command = "vipctl cleanup; vipctl status && vipctl wait --timeout 5";
             let is_well = || {
                 pause(Duration::from_millis(250));
-                stack.run(name, "vipctl cleanup; vipctl status").map(|()| true)
+                stack.run(name, command).map(|()| true)
             };
             return wait_until("a healthy cluster", READY, is_well).map(drop);
         }
