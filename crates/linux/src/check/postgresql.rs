@@ -36,11 +36,18 @@ pub(super) struct Server {
     needs_tls: bool,
     /// Whether a probe that does not learn the role has no result.
     needs_answer: bool,
-    /// Whether its connections end with a reset. After an orderly close, HAProxy keeps them in its queue.
-    resets: bool,
+    close: Close,
     /// Whether the last probe has found that the server takes no client at all. One that is only slow or
     /// full, or that rejects this login, may well serve its clients.
     refuses_clients: bool,
+}
+
+/// How the connections of a probe end.
+#[derive(PartialEq, Eq)]
+enum Close {
+    /// HAProxy keeps such a connection in its queue.
+    Orderly,
+    Reset,
 }
 
 /// Why a server did not report its role.
@@ -79,7 +86,7 @@ impl Server {
             tls: TlsFiles::IDLE,
             needs_tls: false,
             needs_answer: false,
-            resets: false,
+            close: Close::Orderly,
             refuses_clients: false,
         }
     }
@@ -89,7 +96,7 @@ impl Server {
     }
 
     pub(super) fn resetting(what: Postgresql) -> Self {
-        Self { resets: true, ..Self::new(what) }
+        Self { close: Close::Reset, ..Self::new(what) }
     }
 
     async fn login(&mut self, limit: &mut Limit) -> Result<tokio_postgres::Config, String> {
@@ -126,7 +133,7 @@ impl Server {
         self.refuses_clients = stream.as_ref().is_err_and(|failure| failure.is_refused);
 
         let stream = stream?;
-        if self.resets {
+        if self.close == Close::Reset {
             let _ = stream.set_zero_linger();
         }
         Ok(stream)
