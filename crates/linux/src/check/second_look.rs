@@ -36,6 +36,8 @@ pub(super) struct SecondLook {
     line: Option<Line>,
     /// How the proxy has ended the last one after a wait, while it had no client either.
     late_refusal: Option<String>,
+    /// The previous run found the proxy's port closed.
+    was_closed: bool,
 }
 
 impl SecondLook {
@@ -56,7 +58,15 @@ impl SecondLook {
             None
         };
         let (config, clues) = (config.clone(), Clues::default());
-        Box::new(Self { check, config, observer, clues, line, late_refusal: None })
+        Box::new(Self {
+            check,
+            config,
+            observer,
+            clues,
+            line,
+            late_refusal: None,
+            was_closed: false,
+        })
     }
 
     /// `None` for the admin socket.
@@ -131,22 +141,31 @@ impl SecondLook {
         Some(why)
     }
 
-    /// Why a request that was refused, or has got a wrong answer, is given time.
-    fn grace(&self, seen: &Seen) -> Option<Grace> {
+    /// Whether the port is closed, and this check waits for a proxy that may be reloading.
+    fn awaits_port(&self, seen: &Seen) -> bool {
         // Any other port may be that of an application.
         let lacks_own_port = seen.lacks_port && self.port() == self.observer.watched.port;
         let is_closed = lacks_own_port || seen.look.listeners.is_empty();
 
-        if is_closed && !self.is_strict() && !self.is_of_database() {
+        is_closed && !self.is_strict() && !self.is_of_database()
+    }
+
+    /// Why a request that was refused, or has got a wrong answer, is given time.
+    fn grace(&self, seen: &Seen, was_closed: bool) -> Option<Grace> {
+        if self.awaits_port(seen) {
             Some(Grace::Reload)
+        } else if self.excuse(seen) == Excuse::UnlessHung {
+            Some(Grace::Servers)
         } else {
-            (self.excuse(seen) == Excuse::UnlessHung).then_some(Grace::Servers)
+            // The proxy may have opened its port again between the request and the look.
+            was_closed.then_some(Grace::Reload)
         }
     }
 
     /// Judges a run whose request has ended.
     async fn judge(&mut self, result: ProbeResult, limit: &Limit) -> ProbeResult {
         let has_timed_out = limit.over.is_elapsed();
+        let was_closed = std::mem::take(&mut self.was_closed);
 
         // These two signs are only suspicions, which the look confirms or refutes.
         self.clues = self.check.dyn_clues();
@@ -174,7 +193,8 @@ impl SecondLook {
             return Err(ProbeError::Unknown(format!("{why}, although HAProxy runs")));
         }
 
-        self.clues.grace = self.grace(&seen);
+        self.clues.grace = self.grace(&seen, was_closed);
+        self.was_closed = self.awaits_port(&seen);
         result
     }
 
@@ -255,5 +275,70 @@ impl Kind for SecondLook {
 
     fn clues(&self) -> Clues {
         self.clues.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use tokio::net::{TcpListener, TcpSocket};
+    use vipd_formats::config;
+
+    use super::*;
+
+    /// A request that always fails. The proxy opens its port just after the second one.
+    struct Refused {
+        requests: u32,
+        closed: Option<TcpSocket>,
+        open: Option<TcpListener>,
+    }
+
+    impl Kind for Refused {
+        async fn probe(&mut self, _: &mut Limit) -> ProbeResult {
+            self.requests += 1;
+            if self.requests == 2 {
+                self.open = self.closed.take().map(|socket| socket.listen(1).unwrap());
+            }
+            Err("refused".to_owned().into())
+        }
+    }
+
+    #[tokio::test]
+    async fn a_port_that_opens_just_after_the_request_excuses_that_run_and_no_later_one() {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let file = format!(
+            r#"
+            [cluster]
+            name = "lb"
+
+            [[node]]
+            name = "hap1"
+            address = "192.0.2.1"
+
+            [[group]]
+            name = "lb"
+            interface = "eth0"
+            vrid = 51
+            addresses = ["192.0.2.10/24"]
+
+            [[check]]
+            name = "application"
+            http = "http://{}/health"
+            "#,
+            socket.local_addr().unwrap()
+        );
+        let (config, _) = config::parse(&file).unwrap();
+
+        let request = Box::new(Refused { requests: 0, closed: Some(socket), open: None });
+        let watched = Watched { unit: Some("haproxy.service".to_owned()), ..Watched::default() };
+        let mut check = SecondLook::add_to(request, &config.checks[0], watched);
+
+        for grace in [Some(Grace::Reload), Some(Grace::Reload), None] {
+            let mut limit = Limit::after(Duration::from_secs(60));
+            assert!(check.boxed_probe(&mut limit).await.is_err());
+            assert_eq!(check.dyn_clues().grace, grace);
+        }
     }
 }
