@@ -36,16 +36,14 @@ struct Stack {
 impl Stack {
     /// The writers' port leads to `server_port` of the primary.
     fn start(label: &str, server_port: u16) -> Result<Self> {
-        Self::with(label, &[(":5432 check", &format!(":{server_port} check"))])
+        Self::with(label, ":5432 check", &format!(":{server_port} check"))
     }
 
-    /// Each edit names a text of HAProxy's file, and what replaces it.
-    fn with(label: &str, edits: &[(&str, &str)]) -> Result<Self> {
-        let mut haproxy = guide::document("conf/reference/haproxy.cfg") + REPLICA;
-        for (old, new) in edits {
-            assert!(haproxy.contains(old), "HAProxy's file lacks {old:?}");
-            haproxy = haproxy.replace(old, new);
-        }
+    /// HAProxy's file has `new` in place of `old`.
+    fn with(label: &str, old: &str, new: &str) -> Result<Self> {
+        let haproxy = guide::document("conf/reference/haproxy.cfg");
+        assert!(haproxy.contains(old), "HAProxy's file lacks {old:?}");
+        let haproxy = haproxy.replace(old, new) + REPLICA;
         let setup = format!(
             "cat >/etc/haproxy/haproxy.cfg <<'END'\n{haproxy}\nEND\nsystemctl restart haproxy"
         );
@@ -167,7 +165,7 @@ fn a_holder_gives_way_when_haproxy_gives_up_on_a_silent_primary() -> Result {
 
 #[test]
 fn a_waiting_connection_does_not_hide_that_haproxy_has_lost_the_primary() -> Result {
-    let stack = Stack::with("stale", &[("timeout connect 2s", "timeout connect 1m")])?;
+    let stack = Stack::with("stale", "timeout connect 2s", "timeout connect 1m")?;
     let _writer = stack.log_in(WRITERS)?;
 
     // HAProxy soon turns new clients away, but goes on trying the primary for those that it has accepted.
@@ -223,19 +221,25 @@ fn a_full_pool_whose_queue_times_out_is_not_cut() -> Result {
 }
 
 #[test]
-fn a_check_that_waits_in_a_full_pool_leaves_room_for_other_ports() -> Result {
-    let edits = [("maxconn 4000", "maxconn 110"), ("retries 2", "retries 2\n timeout queue 1m")];
-    let stack = Stack::with("long-queue", &edits)?;
-    let changes = stack.site.changes();
-    // Its script would fill the queue, too.
-    stack.site.machines[stack.holder].sh("systemctl stop keepalived");
+fn a_check_that_waits_for_stalled_logins_leaves_room_in_postgresql() -> Result {
+    // Both proxies together stay below `max_connections`.
+    let stack = Stack::with("stalled", "maxconn 90", "maxconn 40")?;
+    let sql = |statement| postgresql::sql(&stack.database, statement);
+    sql("create role vipd login")?;
+    sql("create database vipd")?;
+    // Their scripts would take connections, too.
+    for machine in &stack.site.machines {
+        machine.sh("systemctl stop keepalived");
+    }
 
-    let _writers = (0..POOL).map(|_| stack.log_in(WRITERS)).collect::<Result<Vec<_>>>()?;
-    pause(20 * SECOND);
+    let _writers = (0..35).map(|_| stack.log_in(WRITERS)).collect::<Result<Vec<_>>>()?;
+    sql("alter system set post_auth_delay = 60")?;
+    sql("select pg_reload_conf()")?;
+    pause(30 * SECOND);
 
-    let server = format!("host={VIP} port=6432 user=postgres connect_timeout=10");
-    let login = stack.site.client.run(&["psql", &server, "-Xc", "select 1"])?;
+    // This client does not queue in HAProxy, and is refused only if PostgreSQL is full.
+    let server = "host=192.168.34.124 user=vipd options=-cpost_auth_delay=0 connect_timeout=10";
+    let login = stack.site.client.run(&["psql", server, "-Xc", "select 1"])?;
     assert!(login.status.success(), "{}", String::from_utf8_lossy(&login.stderr));
-    assert_eq!(stack.site.changes(), changes);
     Ok(())
 }

@@ -44,36 +44,24 @@ enum Call {
 pub(super) struct Line {
     server: Arc<Mutex<Server>>,
     call: Call,
-    /// For the short connections beside a call that has waited long.
-    second_try: Server,
     /// Since when the calls have brought nothing but silence and late closes.
     waits_since: Option<Instant>,
 }
 
 impl Line {
     pub(super) fn new(what: Postgresql) -> Self {
-        let second_try = Server::resetting(what.clone());
         let server = Arc::new(Mutex::new(Server::new(what)));
-        Self { server, call: Call::None, second_try, waits_since: None }
+        Self { server, call: Call::None, waits_since: None }
     }
 
     /// Whether a connection is open, and the proxy may have changed its mind about new ones meanwhile.
-    fn is_stale(&self) -> bool {
+    pub(super) fn is_stale(&self) -> bool {
         let has_waited_long = self.waits_since.is_some_and(|at| clock::now() >= at + LONG_WAIT);
         has_waited_long && matches!(self.call, Call::Open { .. })
     }
 
     /// Waits for the open connection within `limit`, or for a new one if there is none.
     pub(super) async fn listen(&mut self, limit: &mut Limit) -> Heard {
-        // HAProxy goes on trying a server that it has marked down, while it turns new clients away.
-        if self.is_stale() {
-            let result = self.second_try.probe(limit).await;
-            if !limit.over.is_elapsed() {
-                self.hang_up();
-                return Heard::Prompt(result);
-            }
-        }
-
         if matches!(self.call, Call::Open { since, .. } if clock::now() >= since + LONGEST_CALL) {
             self.call = Call::None;
         }

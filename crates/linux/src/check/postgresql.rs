@@ -36,18 +36,9 @@ pub(super) struct Server {
     needs_tls: bool,
     /// Whether a probe that does not learn the role has no result.
     needs_answer: bool,
-    close: Close,
     /// Whether the last probe has found that the server takes no client at all. One that is only slow or
     /// full, or that rejects this login, may well serve its clients.
     refuses_clients: bool,
-}
-
-/// How the connections of a probe end.
-#[derive(PartialEq, Eq)]
-enum Close {
-    /// HAProxy keeps such a connection in its queue.
-    Orderly,
-    Reset,
 }
 
 /// Why a server did not report its role.
@@ -86,17 +77,12 @@ impl Server {
             tls: TlsFiles::IDLE,
             needs_tls: false,
             needs_answer: false,
-            close: Close::Orderly,
             refuses_clients: false,
         }
     }
 
     pub(super) fn needing_answer(what: Postgresql) -> Self {
         Self { needs_answer: true, ..Self::new(what) }
-    }
-
-    pub(super) fn resetting(what: Postgresql) -> Self {
-        Self { close: Close::Reset, ..Self::new(what) }
     }
 
     async fn login(&mut self, limit: &mut Limit) -> Result<tokio_postgres::Config, String> {
@@ -131,12 +117,7 @@ impl Server {
     async fn dial(&mut self, limit: &mut Limit) -> Result<TcpStream, ProbeError> {
         let stream = tcp::connect(self.what.address, limit).await;
         self.refuses_clients = stream.as_ref().is_err_and(|failure| failure.is_refused);
-
-        let stream = stream?;
-        if self.close == Close::Reset {
-            let _ = stream.set_zero_linger();
-        }
-        Ok(stream)
+        Ok(stream?)
     }
 
     fn failed(&self, why: &str) -> ProbeError {

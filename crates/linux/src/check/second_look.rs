@@ -249,6 +249,15 @@ impl Kind for SecondLook {
             return self.judge(result, limit).await;
         };
 
+        // HAProxy goes on trying a server that it has marked down, while it turns new clients away.
+        if line.is_stale() {
+            let result = self.check.boxed_probe(limit).await;
+            if !limit.over.is_elapsed() {
+                self.hang_up();
+                return self.judge(result, limit).await;
+            }
+        }
+
         match line.listen(limit).await {
             Heard::Nothing => self.judge_wait(port, limit.time).await,
             Heard::Late(Err(ProbeError::Failed(why))) => {
