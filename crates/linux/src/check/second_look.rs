@@ -345,7 +345,7 @@ mod tests {
         let mut check = SecondLook::add_to(request, &config.checks[0], watched);
 
         for grace in [Some(Grace::Reload), Some(Grace::Reload), None] {
-            let mut limit = Limit::after(Duration::from_secs(60));
+            let mut limit = Limit::after(Duration::from_mins(1));
             assert!(check.boxed_probe(&mut limit).await.is_err());
             assert_eq!(check.dyn_clues().grace, grace);
         }
