@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::io::{self, IsTerminal as _};
 
 use vipd_formats::config::Hook;
+use vipd_formats::wire::text::without_mark;
 use vipd_linux::client::http::Url;
 
 use crate::ctl::failure::{Failure, cannot};
@@ -91,5 +92,5 @@ fn read_url() -> Result<String, Failure> {
     io::stdin()
         .read_line(&mut line)
         .map_err(|e| cannot("read the URL, so nothing was written", &e))?;
-    Ok(line.trim_start_matches('\u{feff}').trim().to_owned())
+    Ok(without_mark(&line).trim().to_owned())
 }

@@ -19,6 +19,7 @@ use vipd_core::monitoring::status::{Condition, HookCall, HookStatus, Name, Note}
 use vipd_core::monitoring::verdict::Now;
 use vipd_formats::config::{Config, Hook, HookKind};
 use vipd_formats::types::Instant;
+use vipd_formats::wire::text::without_mark;
 use vipd_linux::hook::{self, Outcome, Post, Script};
 use vipd_linux::state::events::EventLog;
 use vipd_linux::system::clock;
@@ -486,7 +487,7 @@ async fn token(file: Option<&Path>) -> Result<Option<Zeroizing<String>>, String>
     let read = tokio::task::spawn_blocking(move || {
         let bytes = private(&path, TOKEN_FILE).map(Zeroizing::new).map_err(|e| e.to_string());
         let bytes = bytes.map_err(|why| format!("token-file {}: {why}", path.display()))?;
-        let text = std::str::from_utf8(&bytes).unwrap_or_default().trim().to_owned();
+        let text = without_mark(str::from_utf8(&bytes).unwrap_or_default()).trim().to_owned();
         if text.is_empty() {
             return Err(format!("token-file {} has no token: write one into it", path.display()));
         }

@@ -627,13 +627,17 @@ pub enum PasswordError {
 }
 
 /// Converts the content of a password file into the simple-text password of version 2, padded with
-/// NULs. One newline at the end is ignored.
+/// NULs. A byte order mark, and white space at the end, are ignored.
 ///
 /// # Errors
 /// If it is empty, contains a NUL byte, or is longer than 8 bytes.
 pub fn password(bytes: &[u8]) -> Result<[u8; 8], PasswordError> {
+    let bytes = bytes.strip_prefix(crate::wire::text::BYTE_ORDER_MARK).unwrap_or(bytes);
     let bytes = bytes.strip_suffix(b"\n").unwrap_or(bytes);
     let bytes = bytes.strip_suffix(b"\r").unwrap_or(bytes);
+
+    // keepalived cuts a longer password after eight bytes, of which the last may be a blank.
+    let bytes = if bytes.len() == 8 { bytes } else { bytes.trim_ascii_end() };
     if bytes.is_empty() {
         return Err(PasswordError::Empty);
     }

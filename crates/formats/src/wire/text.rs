@@ -6,6 +6,11 @@ use std::fmt;
 /// What some editors put at the beginning of a file in UTF-8.
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
+/// A text without the byte order mark at its beginning.
+pub fn without_mark(text: &str) -> &str {
+    text.strip_prefix('\u{feff}').unwrap_or(text)
+}
+
 /// A character that is invisible, or is easily taken for another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LookAlike {

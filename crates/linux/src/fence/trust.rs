@@ -30,8 +30,10 @@ fn describe(path: &Path, distrust: Distrust) -> String {
         Flaw::Everybody(_) => "everybody",
         Flaw::Group(..) => "its group",
         Flaw::DirectoryOfOthers => "another user",
-        Flaw::NotAFile | Flaw::NotExecutable => return "is not executable".to_owned(),
-        Flaw::TooManyLinks | Flaw::Unreadable(_) => return why.to_string(),
+        Flaw::NotAFile | Flaw::NotExecutable => {
+            return "is not executable".to_owned();
+        }
+        Flaw::WindowsLineEnds | Flaw::TooManyLinks | Flaw::Unreadable(_) => return why.to_string(),
     };
     let is_it = at == path || fs::canonicalize(path).is_ok_and(|real| real == at);
     let what = if is_it { "it" } else { "a directory above it" };

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use vipd_formats::config::{Secret, SecretSource};
+use vipd_formats::wire::text::without_mark;
 use zeroize::Zeroizing;
 
 use crate::system::file;
@@ -36,7 +37,7 @@ pub(crate) fn file_of(secret: &Secret) -> Result<PathBuf, String> {
     }
 }
 
-/// Reads a secret, without one newline at its end.
+/// Reads a secret, without a byte order mark, and without white space at its end.
 ///
 /// # Errors
 /// In words, without any part of the secret.
@@ -51,12 +52,11 @@ pub fn read(secret: &Secret) -> Result<SecretValue, String> {
 pub fn read_file(path: &Path) -> Result<Zeroizing<String>, String> {
     let fail = |why: String| format!("{}: {why}", path.display());
     let file = file::open(path).map_err(|e| fail(e.to_string()))?;
-    let mut bytes = Zeroizing::new(Vec::with_capacity(LONGEST + 2));
-    let most = u64::try_from(LONGEST + 2).unwrap_or(u64::MAX);
+    let mut bytes = Zeroizing::new(Vec::with_capacity(2 * LONGEST));
+    let most = u64::try_from(2 * LONGEST).unwrap_or(u64::MAX);
     file.take(most).read_to_end(&mut bytes).map_err(|e| fail(e.to_string()))?;
     let text = std::str::from_utf8(&bytes).map_err(|_| fail("is not text".to_owned()))?;
-    let text = text.strip_suffix('\n').unwrap_or(text);
-    let text = text.strip_suffix('\r').unwrap_or(text);
+    let text = without_mark(text).trim_ascii_end();
     if text.is_empty() {
         return Err(fail("is empty".to_owned()));
     }

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs::{self, Metadata};
-use std::io;
+use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
@@ -52,6 +52,11 @@ pub enum Flaw {
     /// Its mode does not allow executing it.
     #[error("may not be executed: run `chmod +x`")]
     NotExecutable,
+    /// Its first line ends with a carriage return.
+    #[error(
+        r"has Windows line ends, so its interpreter is not found: run `sed -i 's/\r$//'` for it"
+    )]
+    WindowsLineEnds,
     /// It has too many symbolic links, probably in a circle.
     #[error("too many symbolic links: check whether they form a loop")]
     TooManyLinks,
@@ -67,11 +72,23 @@ pub enum Flaw {
 pub fn check_program(script: &Path, owners: &[u32]) -> Result<(), Distrust> {
     let path = check_file(script, owners)?;
     let why = match fs::metadata(&path) {
-        Ok(meta) if meta.mode() & 0o111 != 0 => return Ok(()),
-        Ok(_) => Flaw::NotExecutable,
+        Ok(meta) if meta.mode() & 0o111 == 0 => Flaw::NotExecutable,
+        Ok(_) if has_windows_line_end(&path) => Flaw::WindowsLineEnds,
+        Ok(_) => return Ok(()),
         Err(error) => error.into(),
     };
     Err(Distrust::Unsafe { path, why })
+}
+
+/// Whether the kernel would take a carriage return for a part of the interpreter's name. After an option,
+/// as in `#!/usr/bin/perl -w`, the script may work.
+fn has_windows_line_end(script: &Path) -> bool {
+    let mut start = [0; 256];
+    let length = super::file::open(script).and_then(|mut file| file.read(&mut start)).unwrap_or(0);
+
+    let start = String::from_utf8_lossy(&start[..length]);
+    let Some((first_line, _)) = start.split_once('\n') else { return false };
+    first_line.starts_with("#!") && first_line.ends_with('\r') && !first_line.contains(" -")
 }
 
 /// Checks a file, all directories above it and all symbolic links on the way: root or one of
