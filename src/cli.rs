@@ -3,7 +3,6 @@
 pub mod decisions;
 mod examples;
 mod man;
-mod names;
 mod tasks;
 pub mod tools;
 
@@ -16,7 +15,6 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
-use clap_complete::engine::ArgValueCandidates;
 use clap_complete::env::Shells;
 
 pub use man::man_pages;
@@ -157,8 +155,8 @@ pub struct Vipd {
     /// started by vipd-root.socket
     #[arg(long, conflicts_with_all = ["check", "witness", "cleanup", "commands", "store"])]
     pub root_helper: bool,
-    /// Copy the keys in /etc/vipd that only their owner may read to where the services can read them;
-    /// run as root before each start, reload and stop
+    /// Copy the keys in /etc/vipd that only their owner may read to where the services can read them,
+    /// and close the configuration to other users; run as root before each start, reload and stop
     #[arg(long, conflicts_with_all = ["check", "witness", "cleanup", "commands", "store", "root_helper"])]
     pub copy_keys: bool,
     /// Kill the parent process if it stops sending signs of life. The daemon starts this itself.
@@ -359,7 +357,6 @@ pub enum Command {
     /// yet`: what it means and what to do. This works without vipd.
     Explain {
         /// A group, condition, event, term such as "gate", or state of a host [default: the only group]
-        #[arg(add = ArgValueCandidates::new(names::groups))]
         name: Vec<String>,
     },
     /// Move a group to another node at once, and print how long clients got no answer
@@ -368,10 +365,8 @@ pub enum Command {
     /// preemption continue to apply.
     Move {
         /// The group to move
-        #[arg(add = ArgValueCandidates::new(names::groups))]
         group: String,
         /// The new holder
-        #[arg(add = ArgValueCandidates::new(names::nodes))]
         node: String,
         /// First wait until the existing connections have ended, for this time at most
         ///
@@ -422,10 +417,10 @@ pub enum Command {
     /// Show which host has which configuration file, or print the file of one host
     ///
     /// Compares the files in force with the one of this host, and lists what differs. Also shows
-    /// files that were edited and not loaded. Passwords and tokens in URLs are left out.
+    /// files that were edited and not loaded. A printed file lacks the arguments of commands, each
+    /// body and the paths of URLs, so it cannot be applied: use `vipctl edit`.
     Config {
         /// Print the file in force on this host
-        #[arg(add = ArgValueCandidates::new(names::nodes))]
         host: Option<String>,
     },
     /// Let all hosts load a configuration file
@@ -556,7 +551,6 @@ pub fn virtual_address(text: &str) -> Result<IpAddr, String> {
 #[derive(Clone, Debug, Args)]
 pub struct StatusArgs {
     /// Show everything about this group only
-    #[arg(add = ArgValueCandidates::new(names::groups))]
     pub group: Option<String>,
     /// Repeat until Ctrl-C, with this interval [default: 1]
     #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "1")]
@@ -577,7 +571,7 @@ pub struct EventsArgs {
     #[arg(short = 'n', long, value_name = "N", default_value_t = EventsArgs::USUAL_LIMIT)]
     pub limit: usize,
     /// Show only events of this group
-    #[arg(short, long, value_name = "GROUP", add = ArgValueCandidates::new(names::groups))]
+    #[arg(short, long, value_name = "GROUP")]
     pub group: Option<String>,
 }
 
@@ -608,7 +602,6 @@ pub struct FenceArgs {
     #[command(subcommand)]
     pub command: Option<FenceCommand>,
     /// The node whose power to cut
-    #[arg(add = ArgValueCandidates::new(names::nodes))]
     pub node: Option<String>,
     /// Do not ask for confirmation
     #[arg(short, long)]

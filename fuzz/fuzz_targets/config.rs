@@ -5,7 +5,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use libfuzzer_sys::fuzz_target;
-use vipd_formats::config::{self, Diagnostic, lint};
+use vipd_formats::config::{self, Diagnostic, lint, redact};
 
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 34, 85));
 
@@ -32,6 +32,11 @@ fuzz_target!(|bytes: &[u8]| {
     let _ = lint::option_values(&text, &text, "-f");
     let _ = (lint::nginx_binds(&text), lint::listed_binds(&text, 53));
     let _ = config::password(bytes);
+
+    assert_eq!(redact::starred(&text).len(), text.len());
+    let _ = (redact::file_for_others(&text), redact::urls(&text));
+    let hidden = redact::file(&text);
+    check_spans(&redact::hidden_values(&hidden, &text), &hidden);
 });
 
 fn check_spans(diagnostics: &[Diagnostic], text: &str) {

@@ -4,9 +4,6 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use clap_complete::engine::ArgValueCandidates;
-
-use super::names;
 
 /// The decisions of an operator.
 #[derive(Clone, Debug, Subcommand)]
@@ -20,7 +17,6 @@ pub enum DecisionCommand {
     /// End the standby of a node
     Resume {
         /// The node [default: this one]
-        #[arg(add = ArgValueCandidates::new(names::nodes))]
         node: Option<String>,
         /// Further options
         #[command(flatten)]
@@ -74,7 +70,6 @@ pub struct Saying {
 #[derive(Clone, Debug, Args)]
 pub struct StandbyArgs {
     /// The node [default: this one]
-    #[arg(add = ArgValueCandidates::new(names::nodes))]
     pub node: Option<String>,
     /// End by itself after this time: 30m, 2h, 7d
     #[arg(long = "for", value_name = "TIME", value_parser = time)]
@@ -114,10 +109,8 @@ pub struct MaintenanceArgs {
 #[derive(Clone, Debug, Args)]
 pub struct BanArgs {
     /// The group
-    #[arg(add = ArgValueCandidates::new(names::groups))]
     pub group: String,
     /// The node
-    #[arg(add = ArgValueCandidates::new(names::nodes))]
     pub node: String,
     /// Duration: 30m, 2h, 7d
     #[arg(long = "for", value_name = "TIME", value_parser = time)]

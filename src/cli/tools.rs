@@ -5,9 +5,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use clap_complete::engine::ArgValueCandidates;
-
-use super::names;
 
 /// `vipctl apply`.
 #[derive(Clone, Debug, Args)]
@@ -50,7 +47,6 @@ pub enum NodeCommand {
     /// address.
     Replace {
         /// The host that is gone
-        #[arg(add = ArgValueCandidates::new(names::nodes))]
         old: String,
         /// The host name of the new machine
         name: String,
@@ -65,7 +61,7 @@ pub enum NodeCommand {
     /// Shows what that changes, and asks. If vipd runs there, it first hands over what it serves.
     Remove {
         /// The hosts to remove
-        #[arg(required = true, value_name = "NAME", add = ArgValueCandidates::new(names::nodes))]
+        #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
         /// Do not ask for confirmation
         #[arg(short, long)]
@@ -134,7 +130,6 @@ pub struct MigrateArgs {
 #[derive(Clone, Debug, Args)]
 pub struct DrillArgs {
     /// The group to test
-    #[arg(add = ArgValueCandidates::new(names::groups))]
     pub group: String,
     /// TCP port that clients use [default: that of a check, else 80]
     #[arg(short, long, value_parser = clap::value_parser!(u16).range(1..))]

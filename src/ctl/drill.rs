@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use vipd_core::commands::requests::moving::check_drill;
 use vipd_core::monitoring::status::Status;
-use vipd_formats::config;
 use vipd_formats::types::Instant;
 use vipd_linux::system::clock;
 
 use crate::api::client::Client;
 use crate::api::output::Drill;
 use crate::cli::tools::DrillArgs;
-use crate::cli::{CONFIG_FILE, Common, exit};
+use crate::cli::{Common, exit};
 use jiff::Timestamp;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -97,14 +96,8 @@ fn address(status: &Status, args: &DrillArgs) -> Result<SocketAddr, Failure> {
         ))
     })?;
     // A refused connection is an answer, too.
-    let port = args.port.or_else(|| client_port(&args.group)).unwrap_or(80);
+    let port = args.port.or(group.client_port).unwrap_or(80);
     Ok(SocketAddr::new(ip, port))
-}
-
-/// The port of a check that connects to the proxy of the group, as clients do.
-fn client_port(group: &str) -> Option<u16> {
-    let (config, _) = config::parse(&std::fs::read_to_string(CONFIG_FILE).ok()?).ok()?;
-    config.checks_of(group).find_map(|check| check.what.client_port())
 }
 
 fn holder(status: &Status, group: &str) -> Option<String> {

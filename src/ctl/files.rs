@@ -1,12 +1,10 @@
 //! `vipctl config` and `vipctl apply`: the configuration files of all hosts.
 
 use std::io::{self, Write as _};
-use std::path::Path;
 
 use jiff::Timestamp;
 use vipd_core::commands::rollout::report::{ApplyReport, FileState};
 use vipd_formats::config;
-use vipd_linux::state::config_file;
 
 use crate::api::client::{Client, ClientError};
 use crate::api::output::{Apply, Files, Reload};
@@ -60,13 +58,6 @@ pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<u8, Failu
     // A closed stderr is no reason to stop here, or below.
     let shown = config::render(&warnings, &name, &text, stderr_color(common.color));
     let _ = write!(io::stderr(), "{shown}");
-
-    // This host's file may have been edited in place, and then is not stored anew.
-    let is_own = args.file == Path::new(CONFIG_FILE);
-    if is_own && !args.dry_run && config_file::hide_secrets(&args.file, &text).unwrap_or(false) {
-        let note = "has a secret now, so only root and vipd may read it";
-        let _ = writeln!(io::stderr(), "note: {CONFIG_FILE} {note}");
-    }
 
     let client = Client::new(common.socket());
     let before = client.status().await.ok();

@@ -21,7 +21,7 @@ use crate::preflight::{self, programs};
 use super::failure::{Failure, cannot_write};
 use super::init::own;
 use super::keygen::give_to_daemon;
-use super::node::{make_directory, store_config};
+use super::node::{make_directory, set_aside, store_settings};
 use super::terminal::{json, print, stdout_color};
 
 /// Where packages and `make install` put keepalived.
@@ -165,7 +165,7 @@ fn write(dir: &Path, file: &Path, made: &Import, replace: bool) -> Result<(), Fa
                 "{shown} already exists. Use --replace, or another --dir"
             )));
         }
-        fs::rename(path, format!("{shown}.old")).map_err(|e| cannot_write(path, &e))?;
+        set_aside(path)?;
     }
     make_directory(file).map_err(|e| cannot_write(dir, &e))?;
     for new in &made.files {
@@ -181,7 +181,7 @@ fn write(dir: &Path, file: &Path, made: &Import, replace: bool) -> Result<(), Fa
         }
         give_to_daemon(path)?;
     }
-    store_config(file, &made.toml).map_err(|e| cannot_write(file, &e))
+    store_settings(file, &made.toml)
 }
 
 /// An error if root would run the copy of a script that another user of this host can change.

@@ -2,10 +2,11 @@
 
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 
 use vipd_formats::config::{Config, Hook, Script};
-use vipd_linux::process::root::list::{List, OWN_FILE};
+use vipd_linux::process::root::list::{List, OWN_FILE, Reader};
+use vipd_linux::state::private;
 
 use crate::preflight::programs::{NO_SENDMAIL, has_sendmail};
 
@@ -49,7 +50,9 @@ pub(super) fn allow(config: &Config, yes: bool) -> Result<bool, Failure> {
         print(format!("warning: {NO_SENDMAIL}.\n\n").as_bytes())?;
     }
 
-    lines.retain(|line| List::is_installed() && List::read().check_script(line).is_err());
+    lines.retain(|line| {
+        List::is_installed() && List::read().check_script(line, Reader::Administrator).is_err()
+    });
     let mut is_complete = true;
     for line in lines {
         print(format!("To send mail, vipd needs this line in {OWN_FILE}:\n  {line}\n").as_bytes())?;
@@ -68,10 +71,9 @@ pub(super) fn allow(config: &Config, yes: bool) -> Result<bool, Failure> {
 fn append(line: &Script) -> io::Result<()> {
     make_directory(OWN_FILE.as_ref())?;
     let old = std::fs::read(OWN_FILE).unwrap_or_default();
-    let mut file = File::options().append(true).create(true).open(OWN_FILE)?;
+    let mut file = File::options().append(true).create(true).mode(0o600).open(OWN_FILE)?;
     if old.is_empty() {
-        // vipd reads the list, too, whatever root's umask is.
-        file.set_permissions(std::fs::Permissions::from_mode(0o644))?;
+        private::restrict(OWN_FILE.as_ref())?;
     } else if !old.ends_with(b"\n") {
         writeln!(file)?;
     }

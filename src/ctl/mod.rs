@@ -2,6 +2,7 @@
 
 mod audit;
 mod check;
+mod completion;
 mod confirm;
 mod decisions;
 pub mod doctor;
@@ -38,7 +39,6 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::CommandFactory as _;
 use clap_complete::env::CompleteEnv;
 use vipd_formats::config::{self, Member};
 use vipd_linux::state::secret::SecretError;
@@ -69,7 +69,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Runs the command of this process's arguments.
 pub fn main() -> ExitCode {
     // If the shell asks for completions, this prints them and exits.
-    CompleteEnv::with_factory(Vipctl::command).complete();
+    CompleteEnv::with_factory(completion::command).complete();
     let mut args = match Vipctl::from_command_line() {
         Ok(args) => args,
         Err(error) => {
@@ -113,9 +113,9 @@ pub fn main() -> ExitCode {
 /// Whether only a witness runs here. It must not answer for a node whose vipd has ended.
 fn is_witness(common: &Common) -> bool {
     let is_by_file = || {
-        let Ok((_, text)) = file(CONFIG_FILE.as_ref()) else { return false };
+        let text = file(CONFIG_FILE.as_ref()).map(|(_, text)| text).unwrap_or_default();
         let Ok((config, _)) = config::parse(&text) else {
-            // The witness runs on with its last good file, and its status names the mistake.
+            // This user may not read the file, or the witness runs on with its last good one.
             return !autostart::is_enabled("vipd.service");
         };
         cli::host_name().is_ok_and(|host| matches!(config.find(&host), Ok(Member::Witness(_))))

@@ -9,13 +9,14 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use vipd_core::commands::rollout::file;
 use vipd_core::commands::rollout::report::{ApplyReport, FileState};
+use vipd_formats::config;
 use vipd_formats::config::edit::Edit;
-use vipd_formats::config::{self, is_public};
+use vipd_formats::wire::text::without_mark;
 use vipd_linux::container;
 use vipd_linux::net::vrf;
 use vipd_linux::process::root::list::OWN_FILE;
+use vipd_linux::state::private;
 use vipd_linux::state::secret::{self, SecretError};
-use vipd_linux::state::{config_file, durable};
 use vipd_linux::system::{clock, image};
 
 use crate::api::client::Client;
@@ -124,7 +125,7 @@ fn ask_token() -> Result<Token, Failure> {
     let mut answer = String::new();
     let read = io::stdin().read_line(&mut answer);
     read.map_err(|e| cannot("read the token", &e))?;
-    answer.trim().parse().map_err(Failure::Usage)
+    without_mark(&answer).trim().parse().map_err(Failure::Usage)
 }
 
 /// Fetches the configuration and the keys, starts vipd, and lets all hosts load the new file.
@@ -385,8 +386,7 @@ fn store(welcome: &Welcome, secrets: &[Zeroizing<Vec<u8>>]) -> Result<(), Failur
             missing.push(path.clone());
         }
     }
-    let file = Path::new(CONFIG_FILE);
-    store_config(file, &welcome.file).map_err(|e| cannot_write(file, &e))?;
+    store_settings(CONFIG_FILE.as_ref(), &welcome.file)?;
     for path in missing {
         let text = format!(
             "warning: the configuration needs {}, which was not transferred. Copy it from another \
@@ -419,14 +419,27 @@ pub(super) fn make_directory(file: &Path) -> io::Result<()> {
     fs::set_permissions(dir, fs::Permissions::from_mode(0o755))
 }
 
-/// Everybody may read the configuration, unless it has a secret.
-pub(super) fn store_config(path: &Path, text: &str) -> io::Result<()> {
-    make_directory(path)?;
-    durable::replace(path, 0o600, text.as_bytes())?;
-    if !is_public(text) {
-        return config_file::restrict(path);
-    }
-    fs::set_permissions(path, fs::Permissions::from_mode(0o644))
+/// Writes the configuration or root's list, which only root and vipd may read.
+pub(super) fn store_settings(path: &Path, text: &str) -> Result<(), Failure> {
+    make_directory(path)
+        .and_then(|()| private::write(path, text))
+        .map_err(|e| cannot_write(path, &e))
+}
+
+/// Renames a file to `FILE.old`, and closes it to other users. An earlier one of that name gets a number.
+pub(super) fn set_aside(path: &Path) -> Result<(), Failure> {
+    let old = path.with_added_extension("old");
+    let mut numbered = (1..=u16::MAX).map(|number| old.with_added_extension(number.to_string()));
+
+    let mut rename = || {
+        if old.exists() {
+            let free = numbered.find(|name| !name.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
+            fs::rename(&old, free)?;
+        }
+        fs::rename(path, &old)?;
+        private::close(&old)
+    };
+    rename().map_err(|e| cannot_write(&old, &e))
 }
 
 /// Writes a file that only vipd can read. An existing file with the same content stays.
@@ -448,16 +461,6 @@ fn store_secret(path: &Path, content: &[u8]) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_file_with_a_password_is_not_public() {
-        let file = "cluster = { name = \"lb\", secret = \"/etc/vipd/secret\" }
-            [[node]]\nname = \"hap1\"\naddress = \"192.168.34.132\"
-            [[group]]\nname = \"postgres\"\nvrid = 85\naddresses = [\"192.168.34.85/24\"]\n";
-        let hook = "[[hook]]\nname = \"chat\"\nurl = \"https://chat.example/T0/s3cret\"\n";
-        assert!(is_public(file));
-        assert!(!is_public(&format!("{file}{hook}")));
-    }
 
     #[test]
     fn the_other_host_can_only_choose_files_beside_the_configuration() {

@@ -7,9 +7,9 @@ use std::path::Path;
 use vipd_formats::config::{Config, Hook, HookKind, Probe, ProxyKind, Script};
 use vipd_formats::types::{Named as _, named};
 use vipd_linux::process::root;
-use vipd_linux::process::root::list::List;
+use vipd_linux::process::root::list::{List, Reader};
 use vipd_linux::process::spawn;
-use vipd_linux::system::rights::DAEMON;
+use vipd_linux::system::rights::{self, DAEMON};
 use vipd_linux::system::trust::{self, Distrust, Flaw};
 use vipd_linux::{attach, hook};
 
@@ -116,7 +116,7 @@ pub(crate) fn why_hook_is_refused(hook: &Hook, lines: Vec<Script>) -> Option<Str
     };
 
     let script = lines.first()?.clone();
-    if let Some(why) = List::refusals(lines).into_iter().next() {
+    if let Some(why) = List::refusals(lines, Reader::Anybody).into_iter().next() {
         return Some(why);
     }
     let Some(uid) = spawn::uid(user) else { return Some(format!("this host has no user {user}")) };
@@ -166,7 +166,17 @@ pub(super) fn unlisted(tests: &Preflight, config: &Config) -> Vec<Diagnosis> {
         Purpose::Apply => spawn::is_out_of_reach(&script.user),
         Purpose::Check | Purpose::Doctor { .. } => script.user != DAEMON && List::is_installed(),
     };
-    let refusals = List::refusals(config.scripts_with_user().into_iter().filter(needs_root));
+    let scripts: Vec<_> = config.scripts_with_user().into_iter().filter(needs_root).collect();
+
+    if tests.purpose == Purpose::Check && !scripts.is_empty() && rights::is_another_user() {
+        let text = "only root can check whether the scripts with a `user` are allowed";
+        return vec![Diagnosis::new(UNLISTED, Verdict::Note, text.to_owned())];
+    }
+
+    // The daemon also shows its obstacles in the status.
+    let reader =
+        if tests.purpose == Purpose::Apply { Reader::Anybody } else { Reader::Administrator };
+    let refusals = List::refusals(scripts, reader);
     let verdict = tests.fault(Verdict::Warning);
     let result = |why| Diagnosis::new(UNLISTED, verdict, format!("a script would not run: {why}"));
     refusals.into_iter().map(result).collect()

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use vipd_core::node::event::Secrets;
-use vipd_formats::config::{self, Config, HostError};
+use vipd_formats::config::{self, Config, Diagnostic, HostError, redact};
 use vipd_formats::wire::peer::Keyring;
 use vipd_linux::state::key_copies;
 use vipd_linux::system::{file, image};
@@ -70,13 +70,13 @@ pub(crate) fn read(path: &Path) -> Result<(Config, String, String), LoadError> {
     let text = file::read_text(path, CONFIG_FILE)
         .map_err(|source| LoadError::Unreadable { path: path.to_owned(), source })?;
     let name = path.display().to_string();
-    let (config, warnings) = config::parse(&text)
-        .map_err(|mistakes| LoadError::Invalid(config::render(&mistakes, &name, &text, false)))?;
-    let warnings = if warnings.is_empty() {
-        String::new()
-    } else {
-        config::render(&warnings, &name, &text, false)
-    };
+
+    // These texts go to the log and the status, which more people can read than the file.
+    let render =
+        |found: &[Diagnostic]| config::render(found, &name, &redact::starred(&text), false);
+    let (config, warnings) =
+        config::parse(&text).map_err(|mistakes| LoadError::Invalid(render(&mistakes)))?;
+    let warnings = if warnings.is_empty() { String::new() } else { render(&warnings) };
     Ok((config, text, warnings))
 }
 

@@ -124,7 +124,7 @@ fn add_lists(plan: &mut Plan, config: &Config) {
         let file = quoted(&path);
         plan.add_step(
             format!("On {name}, read {path}, and allow vipd what it lists"),
-            &[&format!("cat {file} >>/etc/vipd/allowed"), "chmod 644 /etc/vipd/allowed"],
+            &[&format!("cat {file} >>/etc/vipd/allowed")],
         );
     }
 }

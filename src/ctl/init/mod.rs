@@ -18,7 +18,7 @@ use vipd_linux::state::secret;
 use crate::cli::{self, Common, InitArgs, exit};
 use crate::ctl::failure::{Failure, cannot, cannot_write};
 use crate::ctl::keygen::give_to_daemon;
-use crate::ctl::node::{make_directory, store_config};
+use crate::ctl::node::{make_directory, store_settings};
 use crate::ctl::terminal::{print, stdout_color};
 use crate::ctl::{firewall, mail, runtime};
 
@@ -143,7 +143,7 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
     let steps = if args.start {
         runtime.block_on(steps::start(common, &parsed, &hosts))?
     } else {
-        steps::by_hand(&args.dir, &parsed, &text, &hosts)
+        steps::by_hand(&args.dir, &parsed, &hosts)
     };
     print((steps + &last_steps(&parsed, &hosts.me)).as_bytes())?;
     Ok(exit::OK)
@@ -288,5 +288,5 @@ fn write(file: &Path, key: &Path, text: &str) -> Result<(), Failure> {
         secret::create(key)?;
         give_to_daemon(key)?;
     }
-    store_config(file, text).map_err(|e| cannot_write(file, &e))
+    store_settings(file, text)
 }

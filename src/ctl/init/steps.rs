@@ -55,8 +55,8 @@ pub(super) async fn start(
     Ok(out + limit(others.len()))
 }
 
-/// The steps for a user who starts vipd later. `text` is the file.
-pub(super) fn by_hand(dir: &Path, config: &Config, text: &str, hosts: &Hosts<'_>) -> String {
+/// The steps for a user who starts vipd later.
+pub(super) fn by_hand(dir: &Path, config: &Config, hosts: &Hosts<'_>) -> String {
     let others = others(hosts);
     let mut out = image::choose(
         "Start vipd on this host:\n  systemctl enable --now vipd\n",
@@ -69,7 +69,7 @@ pub(super) fn by_hand(dir: &Path, config: &Config, text: &str, hosts: &Hosts<'_>
         out.extend(others.iter().map(|(name, ip)| format!("  vipctl node add {name} {ip}\n")));
         let _ = writeln!(
             out,
-            "\nOr copy secret (mode 600) and vipd.toml to {} on those hosts, and start vipd there.",
+            "\nOr copy secret (mode 600) and vipd.toml (mode 640) to {} on those hosts, and start vipd there.",
             dir.display()
         );
         if hosts.witness.is_some() {
@@ -82,10 +82,6 @@ pub(super) fn by_hand(dir: &Path, config: &Config, text: &str, hosts: &Hosts<'_>
                 mail::command(&line)
             );
         }
-    }
-    if !vipd_formats::config::is_public(text) {
-        out += "\nThe URL in vipd.toml may be a secret, so only root and the group vipd may read that file. \
-                Keep its mode when you copy it.\n";
     }
     out + limit(others.len())
 }

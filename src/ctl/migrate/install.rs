@@ -12,7 +12,7 @@ use vipd_linux::state::durable;
 use crate::cli::CONFIG_FILE;
 use crate::ctl::failure::{Failure, cannot, cannot_write};
 use crate::ctl::keygen::give_to_daemon;
-use crate::ctl::node::make_directory;
+use crate::ctl::node::{make_directory, set_aside, store_settings};
 
 use super::plan::Plan;
 use super::units::LVS_FILE;
@@ -29,10 +29,12 @@ pub(super) fn write_file(path: &Path, mode: u32, bytes: &[u8]) -> Result<(), Fai
 
 /// The same, but a file with another content is kept as `FILE.old`.
 fn replace_file(path: &Path, mode: u32, bytes: &[u8]) -> Result<(), Failure> {
-    if let Some(old) = fs::read(path).ok().filter(|old| old != bytes) {
-        write_file(Path::new(&format!("{}.old", path.display())), 0o600, &old)?;
-    }
+    set_aside_unless_same(path, bytes)?;
     write_file(path, mode, bytes)
+}
+
+fn set_aside_unless_same(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
+    if fs::read(path).is_ok_and(|old| old != bytes) { set_aside(path) } else { Ok(()) }
 }
 
 pub(super) fn install(plan: &Plan) -> Result<(), Failure> {
@@ -54,7 +56,9 @@ pub(super) fn install(plan: &Plan) -> Result<(), Failure> {
         }
     }
     allow_scripts(plan)?;
-    replace_file(Path::new(CONFIG_FILE), 0o644, import.toml.as_bytes())
+
+    set_aside_unless_same(CONFIG_FILE.as_ref(), import.toml.as_bytes())?;
+    store_settings(CONFIG_FILE.as_ref(), &import.toml)
 }
 
 /// Adds the lines that root's list does not have yet.
@@ -73,5 +77,5 @@ fn allow_scripts(plan: &Plan) -> Result<(), Failure> {
     if lines.len() == before {
         return Ok(());
     }
-    write_file(Path::new(OWN_FILE), 0o644, (lines.join("\n") + "\n").as_bytes())
+    store_settings(OWN_FILE.as_ref(), &(lines.join("\n") + "\n"))
 }

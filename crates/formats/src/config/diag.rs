@@ -202,11 +202,7 @@ fn starred(diagnostics: &[Diagnostic], text: &str) -> String {
     let mut out = text.to_owned();
     for span in diagnostics.iter().filter_map(|d| d.hide.clone()).chain(webhook_paths(text)) {
         if let Some(secret) = text.get(span.clone()) {
-            let stars: String = secret
-                .chars()
-                .map(|c| if c == '\n' { c.to_string() } else { "*".repeat(c.len_utf8()) })
-                .collect();
-            out.replace_range(span, &stars);
+            out.replace_range(span, &super::redact::stars(secret));
         }
     }
     out

@@ -20,6 +20,7 @@ mod lease;
 pub mod lint;
 mod local;
 mod product;
+pub mod redact;
 mod rules;
 mod schema;
 mod secrets;
@@ -185,14 +186,4 @@ impl Config {
         });
         self.sessions.iter().filter_map(|s| s.password_file.as_deref()).chain(checks)
     }
-}
-
-/// Whether a file has no password and no token, as in the URL of a webhook, so that everybody may read it.
-pub fn is_public(text: &str) -> bool {
-    let Ok((config, _)) = parse(text) else { return false };
-    let paths = config.secret_files().into_iter();
-    // The name of a file with a secret is not one. Hidden text stays as it is.
-    let hide = |text: String, path: &Path| text.replace(&*path.to_string_lossy(), "...");
-    let text = paths.fold(text.to_owned(), hide);
-    without_secrets(&text) == text
 }

@@ -12,7 +12,8 @@ const SOURCES: [&str; 3] = ["-script", "-file", "-prompt"];
 /// These endings suggest a secret. That is enough to hide a value, but not to refuse a file.
 const HINTS: [&str; 7] =
     ["pass", "pwd", "api-key", "apikey", "private-key", "authorization", "bearer"];
-const HIDDEN: &str = "...";
+/// What is printed in the place of a secret.
+pub(super) const HIDDEN: &str = "...";
 
 /// Whether a name, written in lower case and with `-`, is that of a secret. Such a value may not
 /// be a parameter in the configuration, and is hidden in texts.

@@ -5,21 +5,17 @@
 //! thing: replace this one file by a valid configuration. So a vipd that was taken over can
 //! neither change the keys and passwords beside it, nor lead root to another file by a link.
 
-use std::fs;
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::Path;
 use std::time::Duration;
 
-use nix::unistd::{Group, geteuid};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 use vipd_formats::config;
 
-use super::durable;
+use super::{durable, private};
 use crate::system::image;
-use crate::system::rights::DAEMON;
 
 /// The file of `vipd-store@.service`. Another vipd replaces its file itself, if it may.
 const FILE: &str = "/etc/vipd/vipd.toml";
@@ -82,32 +78,8 @@ pub async fn store(path: &Path, text: String) -> io::Result<()> {
 
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     // The new file gets the rights of the old one.
-    hide_secrets(path, text)?;
+    private::close(path)?;
     durable::rewrite(path, text.as_bytes())
-}
-
-/// If `text` has a secret and everybody may read the file at `path`, leaves that to root and vipd.
-/// Returns whether it has.
-///
-/// # Errors
-/// The rights cannot be read or changed.
-pub fn hide_secrets(path: &Path, text: &str) -> io::Result<bool> {
-    let is_for_all = fs::metadata(path)?.permissions().mode() & 0o004 != 0;
-    if !is_for_all || config::is_public(text) {
-        return Ok(false);
-    }
-    restrict(path).map(|()| true)
-}
-
-/// Lets only its owner and vipd read a file.
-///
-/// # Errors
-/// The rights cannot be changed.
-pub fn restrict(path: &Path) -> io::Result<()> {
-    if geteuid().is_root() {
-        chown(path, None, Group::from_name(DAEMON)?.map(|group| group.gid.as_raw()))?;
-    }
-    fs::set_permissions(path, fs::Permissions::from_mode(0o640))
 }
 
 fn with_advice(error: io::Error) -> io::Error {

@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 use crate::system::rights::DAEMON;
 use crate::system::{file, image};
 
-use super::durable;
+use super::{durable, private};
 
 /// Only keys in this directory are copied: whoever may apply a file can name any path in it.
 pub const ORIGINALS: &str = "/etc/vipd";
@@ -29,8 +29,8 @@ const LONGEST: u64 = 1 << 16;
 /// Ends the name of a file that says why its original was not copied.
 const MISTAKE: &str = "-mistake";
 
-/// Copies the keys that a service could not read, and removes earlier copies. Does nothing unless root
-/// calls it on a host with the package.
+/// Copies the keys that a service could not read, removes earlier copies, and closes the settings beside
+/// them to other users. Does nothing unless root calls it on a host with the package.
 ///
 /// # Errors
 /// A directory cannot be read or written.
@@ -42,20 +42,11 @@ pub fn refresh() -> io::Result<()> {
         return Ok(());
     }
     let Some(group) = Group::from_name(DAEMON)? else { return Ok(()) };
-    let shared = restore_group(&Path::new(ORIGINALS).join("vipd.toml"), group.gid.as_raw());
-    refresh_in(Path::new(ORIGINALS), copies(), group.gid.as_raw()).and(shared)
-}
 
-/// A configuration with a secret URL has mode 640 and the group `vipd`. `scp` keeps only the mode, and
-/// vipd could then not start.
-fn restore_group(config: &Path, group: u32) -> io::Result<()> {
-    let is_such_a_copy = |about: Metadata| {
-        about.is_file() && (about.uid(), about.gid(), about.mode() & 0o777) == (0, 0, 0o640)
-    };
-    if !image::is_inside() && fs::symlink_metadata(config).is_ok_and(is_such_a_copy) {
-        chown(config, None, Some(group))?;
-    }
-    Ok(())
+    // A container may have the directory read-only, and then runs with the rights that it finds.
+    let closed = private::close_settings(Path::new(ORIGINALS));
+    let closed = if image::is_inside() { Ok(()) } else { closed };
+    refresh_in(Path::new(ORIGINALS), copies(), group.gid.as_raw()).and(closed)
 }
 
 fn copies() -> &'static Path {

@@ -12,6 +12,7 @@ pub mod membership;
 pub mod name_list;
 pub mod passwords;
 pub mod power;
+pub mod private;
 pub mod reset_reason;
 pub mod secret;
 pub mod stored;

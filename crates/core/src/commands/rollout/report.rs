@@ -41,7 +41,7 @@ pub struct FileOfHost {
     pub state: FileState,
     /// The differences, or what is wrong.
     pub details: Vec<String>,
-    /// `vipctl config`: the file in force there, without passwords in URLs.
+    /// `vipctl config`: the file in force there, without what may be secret.
     pub text: Option<String>,
 }
 
@@ -128,7 +128,7 @@ pub fn compare(here: &str, hosts: &[Answer]) -> Vec<FileOfHost> {
                         None => vec!["the file on disk cannot be read".to_owned()],
                     });
                 }
-                (state, details, Some(config::without_secrets(&file.text)))
+                (state, details, Some(config::redact::file(&file.text)))
             }
         };
         FileOfHost { name: name.clone(), state, details, text }

@@ -234,6 +234,7 @@ impl View<'_> {
             candidates,
             outlook,
             routing: self.routing.status(self.host, group),
+            client_port: self.host.config().client_port(&group.config.name),
             probes: Vec::new(),
             attach: None,
             drain: None,

@@ -438,6 +438,9 @@ pub struct GroupStatus {
     /// Routes and policy rules that are present only together with the addresses.
     #[serde(default)]
     pub routing: Vec<RoutingStatus>,
+    /// The TCP port of its clients, if a check names it or connects to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_port: Option<u16>,
     /// What each backup finds when it asks for the addresses as a client does.
     #[serde(default)]
     pub probes: Vec<ProbeStatus>,

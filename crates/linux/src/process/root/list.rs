@@ -7,11 +7,12 @@ use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use vipd_formats::config::Script;
+use vipd_formats::config::{Hook, Script};
+use vipd_formats::wire::text::without_mark;
 
 use crate::process::spawn;
-use crate::system::file;
 use crate::system::trust::{self, Distrust};
+use crate::system::{file, image};
 
 /// The part of the list that root writes.
 pub const OWN_FILE: &str = "/etc/vipd/allowed";
@@ -21,6 +22,15 @@ const PACKAGED_FILE: &str = "/usr/lib/vipd/allowed";
 const LONGEST: u64 = 1 << 20;
 /// How many flaws are kept.
 const MAX_FLAWS: usize = 3;
+
+/// Who gets a message about a script, whose arguments may be secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reader {
+    /// Somebody who has just read the configuration.
+    Administrator,
+    /// Whoever sees the log, the status or an alert.
+    Anybody,
+}
 
 /// What the files allow together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -62,7 +72,8 @@ impl List {
             Ok(Ok(text)) => self.add_text(path, &text),
             // A strict umask has hidden it from vipd.
             Ok(Err(error)) if error.kind() == std::io::ErrorKind::PermissionDenied => {
-                self.add_flaw(format!("{shown} cannot be read: run `chmod 644 {shown}` first"));
+                let command = image::share_command(&shown);
+                self.add_flaw(format!("{shown} cannot be read: run {command} first"));
             }
             Ok(Err(error)) => self.add_flaw(format!("{shown} cannot be read: {error}")),
             Err(Distrust::Missing(_)) => {}
@@ -72,7 +83,7 @@ impl List {
 
     /// Adds the lines of the file at `path`.
     pub fn add_text(&mut self, path: &Path, text: &str) {
-        for (number, line) in (1_u32..).zip(text.trim_start_matches('\u{feff}').lines()) {
+        for (number, line) in (1_u32..).zip(without_mark(text).lines()) {
             let words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
             match words.collect::<Vec<_>>()[..] {
                 [] => {}
@@ -110,22 +121,30 @@ impl List {
     /// Checks that vipd may have this script run.
     ///
     /// # Errors
-    /// In words, with the line that is missing.
-    pub fn check_script(&self, script: &Script) -> Result<(), String> {
+    /// In words, with the line that is missing if the `reader` may see it.
+    pub fn check_script(&self, script: &Script, reader: Reader) -> Result<(), String> {
         if self.scripts.iter().any(|listed| listed.allows(script)) {
             return Ok(());
         }
         let flaws = self.flaws.iter().map(|flaw| format!(" ({flaw})")).collect::<Vec<_>>().concat();
-        Err(format!("root has not allowed it{flaws}. Add this line to {OWN_FILE}: {script}"))
+
+        let program = script.argv.first().map_or("", String::as_str);
+        let has_arguments = script.argv.len() > 1 || !script.recipient.is_empty();
+        let step = if reader == Reader::Anybody && has_arguments && program != Hook::MAIL {
+            format!("Add the line for {program} that `sudo vipctl check` prints to {OWN_FILE}")
+        } else {
+            format!("Add this line to {OWN_FILE}: {script}")
+        };
+        Err(format!("root has not allowed it{flaws}. {step}"))
     }
 
     /// Why these scripts would not run, for a vipd that cannot change to their users by itself.
     /// Without scripts, no file is read.
-    pub fn refusals(scripts: impl IntoIterator<Item = Script>) -> Vec<String> {
+    pub fn refusals(scripts: impl IntoIterator<Item = Script>, reader: Reader) -> Vec<String> {
         let list = LazyCell::new(Self::read);
         let refusal = |script: Script| {
             if Self::is_installed() {
-                list.check_script(&script).err()
+                list.check_script(&script, reader).err()
             } else {
                 Some(spawn::cannot_change_to(&script.user))
             }

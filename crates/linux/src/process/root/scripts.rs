@@ -14,7 +14,7 @@ use crate::process::accounts::{self, Account};
 use crate::process::spawn::{self, Options};
 use crate::system::trust::{self, Distrust};
 
-use super::list::List;
+use super::list::{List, Reader};
 
 /// The search path of scripts.
 pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -68,7 +68,7 @@ pub(in crate::process) fn permit(
     let recipient = env.iter().find(|(name, _)| name == RECIPIENT);
     let recipient = recipient.map(|(_, value)| value.clone()).unwrap_or_default();
     let script = Script { user, recipient, argv };
-    list.check_script(&script)?;
+    list.check_script(&script, Reader::Anybody)?;
     let account = spawn::account(Some(&script.user))?;
     let uid = account.as_ref().map_or_else(|| nix::unistd::geteuid().as_raw(), Account::uid);
     check_files_of(&script, &[uid]).map_err(|why| format!("refused: {why}"))?;

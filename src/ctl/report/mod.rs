@@ -1,5 +1,8 @@
 //! `vipctl report`: collects information for support from all hosts in one archive.
 
+mod secrets;
+
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -8,7 +11,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use vipd_core::monitoring::status::PeerKind;
-use vipd_formats::config::{is_host_name, json_without_secrets, without_secrets};
+use vipd_formats::config::is_host_name;
 use vipd_linux::state::events::{CAPACITY, EventQuery};
 use vipd_linux::system::{file, image};
 
@@ -22,6 +25,8 @@ use tokio::time::timeout;
 
 use super::failure::{Failure, cannot_write};
 use super::terminal::{json, json_line, print};
+
+use secrets::Secrets;
 
 /// The time limit of one program.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -40,8 +45,11 @@ const PROGRAMS: &[Program<'_>] = &[
     ("memory.txt", &["free", "-m"]),
     ("disks.txt", &["df", "-h"]),
 ];
+/// `systemctl status` would add the arguments of all processes, and the end of the proxy's log.
+const UNIT_PROPERTIES: &str = "--property=Id,LoadState,UnitFileState,DropInPaths,ActiveState,SubState,\
+    Result,StatusText,MainPID,NRestarts,StateChangeTimestamp,MemoryCurrent,TasksCurrent";
 const WITH_SYSTEMD: &[Program<'_>] = &[
-    ("units.txt", &["systemctl", "status", "--no-pager", "--full", "vipd*", "haproxy*"]),
+    ("units.txt", &["systemctl", "show", UNIT_PROPERTIES, "vipd*", "haproxy*", "nginx*"]),
     ("addresses.txt", &["ip", "-details", "address"]),
     ("rules.txt", &["ip", "-details", "rule"]),
     ("neighbours.txt", &["ip", "neighbour"]),
@@ -51,7 +59,7 @@ const WITH_SYSTEMD: &[Program<'_>] = &[
 ];
 /// The image has only `BusyBox`.
 const IN_CONTAINER: &[Program<'_>] = &[
-    ("processes.txt", &["ps"]),
+    ("processes.txt", &["ps", "-o", "pid,user,vsz,stat,comm"]),
     ("addresses.txt", &["ip", "address"]),
     ("rules.txt", &["ip", "rule"]),
     ("neighbours.txt", &["ip", "neigh"]),
@@ -140,13 +148,7 @@ impl Drop for Work {
     }
 }
 
-/// Writes a file of the report. Everything that vipd and other programs say passes here.
 fn put(path: &Path, text: &str) -> Result<(), Failure> {
-    fs::write(path, without_secrets(text)).map_err(|e| cannot_write(path, &e))
-}
-
-/// Writes JSON whose values have no secrets. [`put`] would not keep its format.
-fn put_json(path: &Path, text: &str) -> Result<(), Failure> {
     fs::write(path, text).map_err(|e| cannot_write(path, &e))
 }
 
@@ -157,27 +159,35 @@ async fn collect(
     dir: &Path,
 ) -> Result<Vec<(String, String)>, Failure> {
     let file = args.config.display().to_string();
-    let text =
-        file::read_text(&args.config, file::STATE).unwrap_or_else(|e| format!("# {file}: {e}\n"));
-    put(&dir.join("vipd.toml"), &text)?;
+    let text = file::read_text(&args.config, file::STATE);
+    let (secrets, shown_file) = match &text {
+        Ok(text) => Secrets::of_file(text),
+        Err(why) => (Secrets::default(), format!("# {file}: {why}\n")),
+    };
+    put(&dir.join("vipd.toml"), &shown_file)?;
+
     let client = Client::new(common.socket());
     let status = client.status().await;
     let shown = match &status {
-        Ok(status) => json_without_secrets(status),
-        Err(why) => json_without_secrets(&why.to_string()),
+        Ok(status) => secrets.hide_in_json(status),
+        Err(why) => secrets.hide_in_json(&why.to_string()),
     };
-    put_json(&dir.join("status.json"), &json(&shown))?;
+    put(&dir.join("status.json"), &json(&shown))?;
     let want = EventQuery { after: None, limit: CAPACITY, group: None };
     if let Ok(page) = client.events(want, Duration::ZERO).await {
-        let lines = page.events.iter().map(|event| json_line(&json_without_secrets(event)));
-        put_json(&dir.join("events.json"), &lines.collect::<String>())?;
+        let lines = page.events.iter().map(|event| json_line(&secrets.hide_in_json(event)));
+        put(&dir.join("events.json"), &lines.collect::<String>())?;
     }
-    put(&dir.join("journal.txt"), &log(args).await?)?;
-    put(&dir.join("doctor.txt"), &output_of(&["vipctl", "doctor", &file]).await)?;
+
+    let put_text = |name: &str, text: String| put(&dir.join(name), &secrets.hide_in_text(&text));
+    put_text("journal.txt", log(args).await?)?;
+    put_text("doctor.txt", output_of(&["vipctl", "doctor", &file]).await)?;
     let of_platform = if image::is_inside() { IN_CONTAINER } else { WITH_SYSTEMD };
     for (file, words) in PROGRAMS.iter().chain(of_platform) {
-        put(&dir.join(file), &output_of(words).await)?;
+        put(&dir.join(file), &Secrets::default().hide_in_text(&output_of(words).await))?;
     }
+
+    let text = text.unwrap_or_default();
     let config = vipd_formats::config::parse(&text).ok().map(|(config, _)| config);
     let voters = config.iter().flat_map(vipd_formats::config::Config::voters);
     let voters = voters.map(|voter| (voter.name.to_owned(), voter.address.to_string()));
@@ -190,19 +200,32 @@ async fn collect(
     Ok(all)
 }
 
+/// What vipd has logged, without the lines that it has passed on for a proxy. Those tell of clients.
 async fn log(args: &ReportArgs) -> Result<String, Failure> {
     if args.log_stdin {
         let mut log = Vec::new();
         let read = std::io::stdin().take(MAX_OUTPUT as u64).read_to_end(&mut log);
         read.map_err(|e| Failure::Other(format!("cannot read the log from standard input: {e}")))?;
-        return Ok(String::from_utf8_lossy(&log).into_owned());
+
+        let log = String::from_utf8_lossy(&log);
+        return Ok(log.split_inclusive('\n').filter(|line| !line.contains(" stream=")).collect());
     }
     if image::is_inside() {
         return Ok(LOG_OF_ENGINE.to_owned());
     }
+
     let since = format!("--since=-{}s", args.since.as_secs());
     let journal = ["journalctl", "--no-pager", "--output=short-precise", "--unit=vipd*", &since];
-    Ok(output_of(&journal).await)
+    // Scripts and proxies that vipd runs can also log under their own names.
+    let own = ["--identifier=vipd", "--identifier=vipctl", "--identifier=systemd"];
+    let all = output_of(&[&journal[..], &own].concat()).await;
+    let of_proxies = output_of(&[&journal[..], &["TARGET=proxy"]].concat()).await;
+
+    let of_proxies: BTreeSet<_> = of_proxies.lines().collect();
+    Ok(all
+        .split_inclusive('\n')
+        .filter(|line| !of_proxies.contains(line.trim_end_matches('\n')))
+        .collect())
 }
 
 /// The output of a program, or why it has none.
