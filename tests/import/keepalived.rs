@@ -38,7 +38,7 @@ fn a_typical_pair_keeps_its_behaviour() {
     assert_eq!(group.addresses[0].label.as_deref(), Some("eth0:1"));
     let [haproxy, port] = &config.checks[..] else { panic!("{:?}", config.checks) };
     assert!(
-        matches!(&haproxy.what, Probe::Run { argv, user: Some(_) } if argv.concat().contains("killall-0"))
+        matches!(&haproxy.what, Probe::Run { argv, user: Some(_), .. } if argv.concat().contains("killall-0"))
     );
     assert_eq!(
         (haproxy.effect, port.fall, port.rise, port.effect),

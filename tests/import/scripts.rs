@@ -21,7 +21,7 @@ fn check(lines: &str, more: &str) -> Check {
 fn a_check_keeps_its_command_and_its_user() {
     let what = |command: &str| {
         let what = check(&format!("script \"{command}\""), "").what;
-        let Probe::Run { argv, user } = what else { return what.describe() };
+        let Probe::Run { argv, user, .. } = what else { return what.describe() };
         // A program that this machine lacks is looked for at each run.
         let argv = argv.strip_prefix(&["/usr/bin/env".to_owned()]).unwrap_or(&argv);
         let program = argv[0].rsplit('/').next().unwrap();
@@ -112,15 +112,15 @@ fn the_list_has_each_command_with_its_user() {
 }
 
 #[test]
-fn a_password_in_a_command_reaches_neither_the_file_nor_the_report() {
+fn a_command_with_a_password_is_converted_into_a_private_file() {
     let command = "\"/usr/bin/mysql -u me -ppear\"";
     for text in [
         with_script(&format!("script {command}"), ""),
         instance(&format!("notify_master {command}")),
     ] {
         let made = Imported::pair(text);
-        made.assert_said("error", "contains a password");
-        assert!(!format!("{}{}", made.json, made.file("vipd.toml")).contains("pear"));
+        assert!(made.file("vipd.toml").contains("-ppear"));
+        assert!(!made.json.to_string().contains("pear"), "{}", made.json);
     }
 }
 
@@ -140,7 +140,10 @@ fn a_check_that_stops_keepalived_works_without_an_edit() {
     assert!(errors.lines().all(|line| line.contains("`chown root`")), "{errors}");
     let check = made.config().checks.remove(0);
     let copy = made.dir.path("new/scripts/probe").display().to_string();
-    assert_eq!(check.what, Probe::Run { argv: vec![copy.clone()], user: Some("root".into()) });
+    assert_eq!(
+        check.what,
+        Probe::Run { argv: vec![copy.clone()], user: Some("root".into()), role: None }
+    );
     assert_eq!(check.effect, Effect::Require);
     assert_eq!(
         made.file("script.probe.lb2"),
@@ -294,14 +297,17 @@ fn smtp_alert_becomes_a_hook_that_calls_sendmail() {
 }
 
 #[test]
-fn the_secret_url_of_a_chat_is_in_no_file() {
-    let secret = "QUINCEQUINCEQUINCEQUINCE";
-    let command = format!("/usr/bin/curl -d text=up https://chat.example.org/hooks/{secret}");
-    let made = Imported::pair(instance(&format!("notify_master \"{command}\"")));
+fn a_command_with_the_url_of_a_chat_is_converted_into_closed_files() {
+    let url = "https://chat.example.org/hooks/QUINCEQUINCEQUINCEQUINCE";
+    let made =
+        Imported::pair(instance(&format!("notify_master \"/usr/bin/curl -d text=up {url}\"")));
 
-    made.assert_said("error", "secret URL");
-    assert!(!made.file("vipd.toml").contains(secret) && !made.json.to_string().contains(secret));
-    assert!(!made.dir.path("new/allowed.lb1").exists());
+    assert!(made.file("vipd.toml").contains(url));
+    for file in std::fs::read_dir(made.dir.path("new")).unwrap().map(Result::unwrap) {
+        let permissions = std::os::unix::fs::MetadataExt::mode(&file.metadata().unwrap());
+        let has_url = std::fs::read_to_string(file.path()).is_ok_and(|text| text.contains(url));
+        assert!(!has_url || permissions.trailing_zeros() >= 3, "{file:?}: {permissions:o}");
+    }
 }
 
 #[test]
@@ -315,7 +321,5 @@ fn a_timeout_that_now_counts_later_is_named() {
 fn a_check_with_a_long_word_in_its_url_is_converted() {
     let script = |path| format!("script \"/usr/bin/env curl -kf https://192.0.2.9/{path}\"");
     check(&script("Microsoft-Server-ActiveSync/healthcheck.htm"), "");
-
-    let made = Imported::pair(with_script(&script("x7Kq2mPzR9vLw4TnB8cY1dHs"), ""));
-    made.assert_said("error", "a secret URL");
+    check(&script("x7Kq2mPzR9vLw4TnB8cY1dHs"), "");
 }

@@ -14,7 +14,6 @@ mod keepalived;
 mod lease;
 mod notes;
 mod pacemaker;
-mod passwords;
 mod plan;
 mod text;
 mod write;

@@ -2,7 +2,6 @@
 
 use crate::Machine;
 use crate::notes::{Notes, Place};
-use crate::passwords::has_password;
 use crate::plan::Table;
 
 use super::syntax::command_words;
@@ -26,12 +25,7 @@ impl Command {
     pub(super) fn read(text: &str, user: &str, gets_more: bool) -> Result<Self, &'static str> {
         let mut argv = command_words(text).filter(|words| !words.is_empty());
         let argv = argv.take().ok_or("the command is empty, or a quote is not closed")?;
-        if has_password(&argv) {
-            return Err(
-                "its command contains a password or a secret URL, but everybody can read vipd.toml. \
-                 Put the command into a script with mode 700, and import again",
-            );
-        }
+
         let is_operator = |word: &str| {
             ["|", "||", "&&", "&", "[["].contains(&word)
                 || word.trim_start_matches(['1', '2', '&']).starts_with(['>', '<'])

@@ -3,7 +3,6 @@
 use roxmltree::Node;
 
 use crate::notes::Notes;
-use crate::passwords::has_password;
 use crate::plan::{Names, Plan, Table, time};
 
 use super::xml::{Cib, children, milliseconds};
@@ -42,8 +41,8 @@ pub(super) fn add<'a>(cib: &Cib<'a>, section: Node<'a, 'a>, plan: &mut Plan, not
             };
             let (mut meta, variables) = (values("meta_attributes"), values("instance_attributes"));
             let recipient = target.attribute("value").filter(|value| !value.is_empty());
-            if recipient.is_some_and(|value| has_password(&[value.to_owned()])) || on.is_empty() {
-                let text = "its recipient contains a password, or it is only for attributes, which vipd does not have";
+            if on.is_empty() {
+                let text = "it is only for attributes, which vipd does not have";
                 notes.left_out(&at, format!("{id}: {text}"));
                 continue;
             }
