@@ -8,6 +8,7 @@ use vipd_formats::config::{Config, Sessions, Subject};
 use vipd_formats::types::{FilePlace, GroupId, Instant, VoterIx};
 
 use crate::health::peers::{PeerHealth, Report};
+use crate::health::standing::Standing;
 use crate::node::event::Action;
 use crate::node::host::Host;
 
@@ -15,10 +16,18 @@ use crate::node::host::Host;
 const WAIT_FOR_SILENCE: Duration = Duration::from_secs(3);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Replaced holders: when to check each again, and until when.
+/// A holder that this node has just replaced.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Replaced {
+    check_at: Instant,
+    until: Instant,
+    /// Its proxy was stopped or hung. That fails the checks through it, also for a while after a new start.
+    had_no_proxy: bool,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct StaleSessions {
-    replaced: BTreeMap<VoterIx, (Instant, Instant)>,
+    replaced: BTreeMap<VoterIx, Replaced>,
     /// The last known holder of each group.
     holders: BTreeMap<GroupId, VoterIx>,
 }
@@ -52,7 +61,9 @@ impl StaleSessions {
         let last = self.holders.remove(&group);
         if let Some(before) = silent.or(last).filter(|_| host.config().sessions.is_some()) {
             let wait = WAIT_FOR_SILENCE.max(host.config().lease.silence_limit());
-            self.replaced.entry(before).or_insert((now + CHECK_INTERVAL, now + wait));
+            let replaced =
+                Replaced { check_at: now + CHECK_INTERVAL, until: now + wait, had_no_proxy: false };
+            self.replaced.entry(before).or_insert(replaced);
         }
     }
 
@@ -65,20 +76,16 @@ impl StaleSessions {
         out: &mut Vec<Action>,
     ) {
         let Some(lease) = host.lease() else { return self.replaced.clear() };
-        let cut_off: Vec<_> = self
-            .replaced
-            .keys()
-            .copied()
-            .filter(|node| is_cut_off(host, peer_health, now, *node))
-            .collect();
-        self.replaced.retain(|node, (check_at, until)| {
+        self.replaced.retain(|node, Replaced { check_at, until, had_no_proxy }| {
+            *had_no_proxy |= has_no_proxy(host, peer_health, now, *node);
             if now < *check_at {
                 return true;
             }
             *check_at = now + CHECK_INTERVAL;
             // A node that has lost contact itself cannot tell whether the other one is gone.
             let is_suspended = host.groups().values().any(|group| group.connections.is_suspended());
-            let gone = !is_suspended && lease.is_gone(now, *node) || cut_off.contains(node);
+            let is_dead = !is_suspended && lease.is_gone(now, *node);
+            let gone = is_dead || is_cut_off(host, peer_health, now, *node, *had_no_proxy);
             if gone {
                 out.push(Action::EndSessions { of: *node });
             }
@@ -87,29 +94,48 @@ impl StaleSessions {
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.replaced.values().map(|(check_at, _)| *check_at).min()
+        self.replaced.values().map(|replaced| replaced.check_at).min()
     }
+}
+
+fn has_no_proxy(host: &Host, peer_health: &PeerHealth, now: Instant, node: VoterIx) -> bool {
+    host.config().groups.iter().any(|group| {
+        let standing = peer_health.standing(now, node, &group.name);
+        matches!(standing, Some(Standing::ProxyDown | Standing::Hung))
+    })
 }
 
 /// Whether another node holds no group, and a check that needs the databases fails there. Such
 /// a node cannot end its own sessions.
-fn is_cut_off(host: &Host, peer_health: &PeerHealth, now: Instant, node: VoterIx) -> bool {
+fn is_cut_off(
+    host: &Host,
+    peer_health: &PeerHealth,
+    now: Instant,
+    node: VoterIx,
+    had_no_proxy: bool,
+) -> bool {
     let Some(lease) = host.lease() else { return false };
     let serves = |place| lease.holder(now, place).is_some_and(|(holder, _)| holder == node);
-    let failing =
-        |(name, check): (&str, Report<'_>)| check.fails() && needs_databases(host.config(), name);
+    let failing = |(name, check): (&str, Report<'_>)| {
+        check.fails() && shows_cut(host.config(), name, had_no_proxy)
+    };
     !FilePlace::all().zip(host.order()).any(|(place, _)| serves(place))
         && peer_health.checks(now, node).any(failing)
 }
 
-fn needs_databases(config: &Config, check: &str) -> bool {
+/// Whether the failure of a check shows that its host does not reach the databases.
+fn shows_cut(config: &Config, check: &str, had_no_proxy: bool) -> bool {
     let is_database = |ip| {
         let servers = config.sessions.iter().flat_map(|Sessions { servers, .. }| servers);
         servers.map(std::net::SocketAddr::ip).any(|server| server == ip)
     };
     let check = config.checks.iter().find(|known| known.name == check);
     check.is_some_and(|check| match check.what.subject() {
-        Subject::Database { .. } => true,
+        Subject::Database { via_proxy } => {
+            let is_direct =
+                !via_proxy || check.what.target().is_some_and(|to| is_database(to.ip()));
+            is_direct || !had_no_proxy
+        }
         Subject::Service(ip) | Subject::Network(ip) => ip.is_some_and(is_database),
         Subject::Host => false,
     })
@@ -122,7 +148,7 @@ mod tests {
 
     #[test]
     fn a_reload_with_another_order_of_the_nodes_does_not_end_the_sessions_of_another_one() {
-        let at = (Instant::BOOT, Instant::BOOT);
+        let at = Replaced::default();
         let mut stale = StaleSessions {
             replaced: BTreeMap::from([(VoterIx(0), at), (VoterIx(1), at)]),
             holders: BTreeMap::from([(GroupId(7), VoterIx(0)), (GroupId(8), VoterIx(1))]),
