@@ -74,6 +74,13 @@ impl ProxySupervisor {
 
     /// In standby and under maintenance, the stop of a proxy lasts only as long as those do.
     pub(super) fn begin_operator_job(&mut self, now: Instant, job: UnitJob) -> Option<ProxyChange> {
+        // Any other service is needed more than it could be harmed by a start.
+        let job = match job {
+            UnitJob::CleanExit if self.config.is_database_server() => UnitJob::Stop,
+            UnitJob::CleanExit => return None,
+            UnitJob::Stop | UnitJob::Restart | UnitJob::RestartInHook => job,
+        };
+
         let is_lasting_stop = job == UnitJob::Stop && self.config.is_database_server();
         let counts = self.should_run() || (is_lasting_stop && self.wanted && self.left_alone);
         if !counts {

@@ -914,6 +914,8 @@ pub enum UnitJob {
     Restart,
     /// The same while a hook for `active` runs on this host.
     RestartInHook,
+    /// Without a job, the main process has ended as it does for a command of its own, such as `pg_ctl stop`.
+    CleanExit,
 }
 
 /// A setting of a proxy that will cause trouble later.

@@ -64,6 +64,7 @@ pub(super) struct Snapshot {
     pub(super) parts: Vec<String>,
     pub(super) is_oneshot: bool,
     pub(super) is_frozen: bool,
+    pub(super) restarts_after_success: bool,
     pub(super) result: String,
     pub(super) invocation: Vec<u8>,
     /// How often systemd has restarted the unit by itself since its last start by request.
@@ -96,6 +97,7 @@ impl Snapshot {
             parts: list(all, "ConsistsOf"),
             is_oneshot: text(all, "Type") == "oneshot",
             is_frozen: text(all, "FreezerState").starts_with("frozen"),
+            restarts_after_success: matches!(&*text(all, "Restart"), "always" | "on-success"),
             result: text(all, "Result"),
             invocation: list(all, "InvocationID"),
             restarts: count("NRestarts"),
@@ -153,7 +155,21 @@ impl Snapshot {
         }
     }
 
-    /// The job that has led from this state to `next`. A unit that ends by itself has none.
+    /// Whether its main process has ended in good order, and systemd will not start it again.
+    ///
+    /// The unit's result cannot tell. Debian's PostgreSQL has `success` after a kill, and fails after a clean
+    /// end, because its `ExecStop=` finds no server.
+    fn has_ended_cleanly(&self) -> bool {
+        let is_clean = matches!(
+            (self.exit_code, self.exit_status),
+            (libc::CLD_EXITED, 0) | (libc::CLD_KILLED, libc::SIGTERM | libc::SIGINT)
+        );
+        let is_failure = matches!(&*self.result, "oom-kill" | "watchdog" | "timeout");
+        let is_over = self.pid == 0 && self.running().is_none() && !self.busy;
+        is_clean && is_over && !is_failure && !self.restarts_after_success
+    }
+
+    /// The job that has led from this state to `next`. A unit that crashes has none.
     /// `has_job_ended`: a job has succeeded in between; a quick one shows in neither state.
     pub(super) fn job_before(&self, next: &Self, has_job_ended: bool) -> Option<UnitJob> {
         if next.shutdown || self.has_stop_job || self.is_down() {
@@ -163,6 +179,10 @@ impl Snapshot {
         if next.has_stop_job || was_running && has_job_ended && next.is_down() {
             return Some(UnitJob::Stop);
         }
+        if self.pid != 0 && next.has_ended_cleanly() {
+            return Some(UnitJob::CleanExit);
+        }
+
         let is_restarted =
             if next.running().is_some() { self.invocation != next.invocation } else { next.busy };
         (was_running && is_restarted && self.end_before_restart(next).is_none())
@@ -357,6 +377,27 @@ mod tests {
         let again = Snapshot { invocation: vec![2], ..up.clone() };
         assert_eq!(up.job_before(&again, true), Some(UnitJob::Restart));
         assert_eq!(up.job_before(&Snapshot { restarts: 1, ..again }, true), None, "Restart=");
+    }
+
+    #[test]
+    fn a_clean_end_is_told_from_a_crash_by_the_status_of_the_process() {
+        let up = Snapshot { pid: 7, ..unit("active", "success", 0, 0) };
+        let says_it_stops = Snapshot { pid: 7, ..unit("deactivating", "success", 0, 0) };
+        let clean = unit("inactive", "success", libc::CLD_EXITED, 0);
+
+        for (before, after, is_clean) in [
+            (&up, clean.clone(), true),
+            (&says_it_stops, clean.clone(), true),
+            (&up, unit("failed", "exit-code", libc::CLD_EXITED, 0), true),
+            (&up, unit("deactivating", "success", libc::CLD_KILLED, libc::SIGTERM), true),
+            (&up, unit("inactive", "success", libc::CLD_KILLED, libc::SIGKILL), false),
+            (&up, unit("failed", "oom-kill", libc::CLD_EXITED, 0), false),
+            (&up, Snapshot { restarts_after_success: true, ..clean.clone() }, false),
+            (&clean, clean.clone(), false),
+        ] {
+            let job = before.job_before(&after, false);
+            assert_eq!(job == Some(UnitJob::CleanExit), is_clean, "{after:?}");
+        }
     }
 
     #[test]
