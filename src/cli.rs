@@ -423,6 +423,24 @@ pub enum Command {
         /// Print the file in force on this host
         host: Option<String>,
     },
+    /// Change the configuration of all hosts in an editor
+    ///
+    /// Opens a private copy of the file in the editor that `SUDO_EDITOR`, `VISUAL` or `EDITOR` names, and
+    /// then applies it as `vipctl apply` does. An edit that is refused or cancelled stays in
+    /// /etc/vipd/edits. If somebody else changes the file meanwhile, nothing is applied.
+    Edit(tools::EditArgs),
+    /// List the last ten files that vipd has replaced on this host, or print one
+    ///
+    /// Shows when each was replaced and by whom, and what going back to it would change. The list
+    /// includes edits of this host's file that were never loaded.
+    History {
+        /// Print this file, with its secrets
+        number: Option<usize>,
+    },
+    /// Go back to an earlier file on all hosts
+    ///
+    /// Applies a file of `vipctl history` as `vipctl apply` does. The file in force then becomes number 1.
+    Revert(tools::RevertArgs),
     /// Let all hosts load a configuration file
     ///
     /// Checks the file on every host, and shows what it changes and what clients notice. After your
@@ -517,6 +535,10 @@ pub struct InitArgs {
     /// What to watch: a unit such as nginx, or patroni, or none [default: what runs on this host]
     #[arg(long, value_name = "UNIT")]
     pub proxy: Option<String>,
+    /// For a database server: a script that ends with 0 on the primary and with 1 on a replica, or `any`
+    /// if every host takes writes
+    #[arg(long, value_name = "SCRIPT")]
+    pub primary: Option<String>,
     /// Number of the virtual router [default: the last byte of the address, if it is free]
     #[arg(long, value_name = "1-255", value_parser = clap::value_parser!(u8).range(1..))]
     pub vrid: Option<u8>,

@@ -72,7 +72,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("crates/linux/src/net", "netlink port sockdiag"),
     ("src", "cli api setup preflight daemon ctl bin"),
     ("src/api", "view web"),
-    ("src/ctl", "status doctor init migrate"),
+    ("src/ctl", "status doctor init migrate report"),
     ("src/daemon", "kernel mailbox state realtime tasks rollout service witness"),
 ];
 

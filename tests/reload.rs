@@ -515,7 +515,7 @@ fn the_report_has_derived_defaults_and_no_secrets() {
     let two_nodes = "[[node]]\nname = \"hap3\"\naddress = \"192.0.2.13\"=>";
     assert_eq!(
         report(&edit_text(FILE, "safety = \"vrrp\"=>"), two_nodes),
-        ["- node hap3", "web: safety lease -> vrrp", "web: interval 1s -> 100ms"]
+        ["- node hap3", "web: safety lease -> vrrp"]
     );
     let preempting = edit_text(FILE, "#group=>preempt = true\n#group");
     assert_eq!(

@@ -705,7 +705,7 @@ async fn a_report_contains_every_reachable_host() {
         let list = Command::new("tar").arg("-tzf").arg(&file).output().await.unwrap();
         let all = Command::new("tar").arg("-xOzf").arg(&file).output().await.unwrap();
         let all = String::from_utf8_lossy(&all.stdout);
-        assert!(all.contains("postgres://db/app") && !all.contains("s3cret"), "{all}");
+        assert!(all.contains("no answer from postgres://") && !all.contains("s3cret"), "{all}");
         std::fs::remove_file(&file).unwrap();
         (result.0, String::from_utf8(list.stdout).unwrap())
     };

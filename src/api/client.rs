@@ -306,6 +306,14 @@ impl Client {
         self.ask(Method::POST, "/v1/files", HOSTS_LIMIT).await
     }
 
+    /// The files that vipd has replaced on this host, the latest first.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn replaced_files(&self) -> Result<Vec<super::EarlierFile>, ClientError> {
+        self.ask(Method::GET, "/v1/history", HOSTS_LIMIT).await
+    }
+
     /// Lets all hosts store and load a configuration file, or only says what that would change.
     ///
     /// # Errors

@@ -110,6 +110,11 @@ pub trait Backend: Send + Sync + 'static {
         std::future::ready(only_nodes())
     }
 
+    /// The files that vipd has replaced on this host, the latest first.
+    fn replaced_files(&self) -> impl Future<Output = Result<Vec<EarlierFile>, ReloadError>> + Send {
+        std::future::ready(only_nodes())
+    }
+
     /// Lets all hosts store and load a configuration file, or only says what that would change.
     fn apply(
         &self,
@@ -145,6 +150,7 @@ pub use vipd_core::commands::requests::drain::Departure;
 pub use vipd_core::commands::requests::errors::{ReloadError, Unavailable};
 pub use vipd_core::commands::requests::fencing::FenceOrder;
 pub use vipd_core::commands::requests::moving::MoveReport;
+pub use vipd_core::commands::rollout::history::EarlierFile;
 pub use vipd_core::commands::rollout::report::{ApplyReport, ApplyRequest, FileOfHost, Invitation};
 
 /// The answer to the news that the host shuts down.

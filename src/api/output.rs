@@ -14,7 +14,8 @@ use vipd_linux::state::events::Record;
 
 use super::summary::{FORMAT, Level, Now};
 use super::{
-    ApplyReport, DecisionReport, FileOfHost, HookReport, Invitation, MoveReport, ReloadReport,
+    ApplyReport, DecisionReport, EarlierFile, FileOfHost, HookReport, Invitation, MoveReport,
+    ReloadReport,
 };
 
 /// The output of each command with `--json`.
@@ -40,7 +41,9 @@ pub struct Outputs {
     pub reload: Reload,
     /// `vipctl config`.
     pub files: Files,
-    /// `vipctl apply`, `vipctl node remove` and `vipctl join`.
+    /// `vipctl history`.
+    pub history: History,
+    /// `vipctl apply`, `vipctl edit`, `vipctl revert`, `vipctl node remove` and `vipctl join`.
     pub apply: Apply,
     /// `vipctl node add` and `vipctl node replace`.
     pub invite: Invite,
@@ -344,6 +347,27 @@ impl Files {
     }
 }
 
+/// The files that vipd has replaced on this host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub struct History {
+    /// The version of this format: 1.
+    pub format: u32,
+    /// When they were listed.
+    pub time: Timestamp,
+    /// The files without their texts, the latest first.
+    pub files: Vec<EarlierFile>,
+}
+
+impl History {
+    /// Files that were listed at `time`.
+    pub fn new(files: Vec<EarlierFile>, time: Timestamp) -> Self {
+        let files = files.into_iter().map(|file| EarlierFile { text: None, ..file }).collect();
+        Self { format: FORMAT, time, files }
+    }
+}
+
 /// What a new file changes, and what became of it on each host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -357,6 +381,9 @@ pub struct Apply {
     pub changes: Vec<String>,
     /// What clients notice; empty if they notice nothing.
     pub costs: Vec<String>,
+    /// The warnings that the file in force does not have. Each is about the hosts that it names, or `file`.
+    #[serde(default)]
+    pub warnings: Vec<Finding>,
     /// All hosts of the old and of the new file.
     pub hosts: Vec<FileOfHost>,
 }
@@ -364,8 +391,8 @@ pub struct Apply {
 impl Apply {
     /// A file that was applied at `time`.
     pub fn new(report: ApplyReport, time: Timestamp) -> Self {
-        let ApplyReport { changes, costs, hosts, base: _ } = report;
-        Self { format: FORMAT, time, changes, costs, hosts }
+        let ApplyReport { changes, costs, warnings, hosts, base: _ } = report;
+        Self { format: FORMAT, time, changes, costs, warnings, hosts }
     }
 }
 

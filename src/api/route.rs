@@ -72,6 +72,7 @@ pub(super) fn router<B: Backend>(shared: Shared<B>) -> Router {
         .route("/v1/fence/history", get(fence_history::<B>))
         .route("/v1/hook", post(hook::<B>))
         .route("/v1/files", post(files::<B>))
+        .route("/v1/history", get(replaced_files::<B>).layer(from_fn(require_owner)))
         .route("/v1/shutdown", post(begin_shutdown::<B>).layer(from_fn(require_owner)))
         .route("/v1/invite", post(invite::<B>).layer(from_fn(require_owner)))
         .route(
@@ -114,7 +115,11 @@ async fn require_owner(
     if caller.is_owner {
         return next.run(request).await;
     }
-    refuse(caller, &request, "only root may change the configuration of the hosts. Use sudo")
+    refuse(
+        caller,
+        &request,
+        "only root may read or change the configuration of the hosts. Use sudo",
+    )
 }
 
 fn refuse(caller: Caller, request: &Request, detail: &str) -> Response {
@@ -358,6 +363,11 @@ async fn invite<B: Backend>(
 
 async fn files<B: Backend>(State(shared): State<Shared<B>>) -> Result<Response, Problem> {
     let files = shared.backend.files().await?;
+    answer(&shared, async |_| Ok(files)).await
+}
+
+async fn replaced_files<B: Backend>(State(shared): State<Shared<B>>) -> Result<Response, Problem> {
+    let files = shared.backend.replaced_files().await?;
     answer(&shared, async |_| Ok(files)).await
 }
 

@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn every_page_has_exit_statuses_and_an_example() {
         let pages = pages_of_commands();
-        assert_eq!((pages[0].0.as_str(), pages.len()), ("vipctl.8", 38));
+        assert_eq!((pages[0].0.as_str(), pages.len()), ("vipctl.8", 41));
         for (name, text) in pages {
             assert!(text.contains(".SH \"EXIT STATUS\"\n.TP\n\\fB0\\fR\n"), "{name}: {text}");
             assert!(text.contains(".SH EXAMPLES\n.PP\n"), "{name} has no example");

@@ -8,7 +8,10 @@ const TASKS: [(&str, &[&str]); 6] = [
     ("See what is going on", &["status", "explain", "events", "doctor", "audit", "report"]),
     ("Work on a host", &["standby", "resume", "move", "ban", "unban", "maintenance", "wait"]),
     ("Recover and test", &["fence", "cleanup", "drill", "hook"]),
-    ("Change the cluster", &["check", "apply", "reload", "config", "node", "join"]),
+    (
+        "Change the cluster",
+        &["edit", "apply", "history", "revert", "check", "reload", "config", "node", "join"],
+    ),
     ("Set up", &["init", "import", "migrate", "keygen"]),
     ("Other", &["schema", "completions", "man", "replay"]),
 ];

@@ -1,4 +1,4 @@
-//! The arguments of `vipctl apply`, `import`, `migrate`, `drill` and `report`.
+//! The arguments of `vipctl apply`, `edit`, `revert`, `import`, `migrate`, `drill` and `report`.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -12,6 +12,45 @@ pub struct ApplyArgs {
     /// The new configuration file
     #[arg(default_value = "/etc/vipd/vipd.toml")]
     pub file: PathBuf,
+    /// How it is applied.
+    #[command(flatten)]
+    pub how: ApplyOptions,
+}
+
+/// `vipctl edit`.
+#[derive(Clone, Debug, Args)]
+pub struct EditArgs {
+    /// An earlier edit that was not applied, to go on with it
+    pub file: Option<PathBuf>,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Also replace files that were edited on other hosts
+    #[arg(long)]
+    pub overwrite: bool,
+}
+
+impl EditArgs {
+    /// How the edit is applied.
+    pub fn how(&self) -> ApplyOptions {
+        ApplyOptions { yes: self.yes, overwrite: self.overwrite, dry_run: false }
+    }
+}
+
+/// `vipctl revert`.
+#[derive(Clone, Debug, Args)]
+pub struct RevertArgs {
+    /// The number of the file in `vipctl history`
+    #[arg(default_value_t = 1)]
+    pub number: usize,
+    /// How it is applied.
+    #[command(flatten)]
+    pub how: ApplyOptions,
+}
+
+/// Options of the commands that apply a file.
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub struct ApplyOptions {
     /// Do not ask for confirmation
     #[arg(short, long)]
     pub yes: bool,

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use vipd_formats::config::{self, Diagnostic, Member, Severity};
+use vipd_formats::config::{self, Diagnostic, Member, Severity, redact};
 use vipd_linux::fence::times::Times;
 use vipd_linux::net::vrf;
 use vipd_linux::system::file::{STATE, read_text};
@@ -33,6 +33,10 @@ pub(crate) fn check(common: &Common, args: &CheckArgs) -> Result<u8, Failure> {
         Ok(good) => good,
         Err(mistakes) => return refuse(common, &mistakes, &name, &text),
     };
+    let hidden = redact::hidden_values(&text, "");
+    let has_hidden = !hidden.is_empty();
+    found.extend(hidden);
+
     let mut out = config::render(&found, &name, &text, color);
     let mut findings: Vec<_> = found.iter().map(|d| pointed(d, &name, &text)).collect();
     for (name, text, more) in proxies(&config) {
@@ -44,7 +48,7 @@ pub(crate) fn check(common: &Common, args: &CheckArgs) -> Result<u8, Failure> {
     others.extend(default_times(&config, &text).map(Finding::from));
     out.extend(others.iter().map(|finding| finding_text(finding, color)));
     let worst = others.iter().map(|finding| finding.verdict).max();
-    let errors = worst == Some(Verdict::Error);
+    let errors = has_hidden || worst == Some(Verdict::Error);
     let warnings = !found.is_empty() || worst >= Some(Verdict::Warning);
     findings.extend(others);
     for line in config.meaning() {

@@ -191,7 +191,7 @@ mod tests {
                  [[group]]\nname = \"lb\"\nvrid = 1\naddresses = [\"10.0.0.9/24\"]\n\
                  [[check]]\n{probe}"
             );
-            config::parse(&text).unwrap().0.checks[0].what.client_port()
+            vipd_formats::config::parse(&text).unwrap().0.checks[0].what.client_port()
         };
         assert_eq!(port("http = \"http://127.0.0.1/health\""), Some(80));
         assert_eq!(port("postgresql = \"127.0.0.1:5000\""), Some(5000));

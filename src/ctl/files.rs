@@ -1,22 +1,15 @@
-//! `vipctl config` and `vipctl apply`: the configuration files of all hosts.
-
-use std::io::{self, Write as _};
+//! `vipctl config` and `vipctl reload`: the files that the hosts have.
 
 use jiff::Timestamp;
-use vipd_core::commands::rollout::report::{ApplyReport, FileState};
-use vipd_formats::config;
+use vipd_core::commands::rollout::report::FileState;
 
 use crate::api::client::{Client, ClientError};
-use crate::api::output::{Apply, Files, Reload};
-use crate::api::{ApplyRequest, view};
-use crate::cli::tools::ApplyArgs;
+use crate::api::output::{Files, Reload};
+use crate::api::view;
 use crate::cli::{CONFIG_FILE, Common, exit};
 
-use super::decisions::operator;
 use super::failure::Failure;
-use super::removal::Removal;
-use super::terminal::{confirmed, json, json_line, print, print_text, stderr_color};
-use super::{check, file, settling};
+use super::terminal::{json, json_line, print, print_text};
 
 /// Shows which host has which file, or prints the file of one host.
 pub(super) async fn config(common: &Common, host: Option<&str>) -> Result<u8, Failure> {
@@ -46,93 +39,6 @@ pub(super) async fn config(common: &Common, host: Option<&str>) -> Result<u8, Fa
         })
     })?;
     print(text.as_bytes()).map(|()| exit::OK)
-}
-
-pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<u8, Failure> {
-    let (name, text) = file(&args.file)?;
-    let warnings = match config::parse(&text) {
-        Ok((_, warnings)) => warnings,
-        Err(mistakes) => return check::refuse(common, &mistakes, &name, &text),
-    };
-
-    // A closed stderr is no reason to stop here, or below.
-    let shown = config::render(&warnings, &name, &text, stderr_color(common.color));
-    let _ = write!(io::stderr(), "{shown}");
-
-    let client = Client::new(common.socket());
-    let before = client.status().await.ok();
-    let code = apply_text(common, args, &text, None).await?;
-
-    let is_in_force = code == exit::OK && !args.dry_run;
-    if is_in_force && let Some(before) = &before {
-        for warning in settling::wait(&client, before).await {
-            let _ = writeln!(io::stderr(), "warning: {warning}");
-        }
-    }
-    Ok(code)
-}
-
-/// Shows what a file changes, asks for confirmation, and lets all hosts load it. `base` is the hash of
-/// the file that `text` was made from, if that is known.
-pub(super) async fn apply_text(
-    common: &Common,
-    args: &ApplyArgs,
-    text: &str,
-    base: Option<u64>,
-) -> Result<u8, Failure> {
-    let client = Client::new(common.socket());
-    let mut asked = ApplyRequest { dry_run: true, overwrite: args.overwrite, base, by: operator() };
-    let view = super::terminal::view(common, true);
-    let show = |report: ApplyReport, text: fn(&ApplyReport, &view::View) -> String| {
-        if common.json {
-            print(json(&Apply::new(report, Timestamp::now())).as_bytes())
-        } else {
-            print_text(common, &text(&report, &view))
-        }
-    };
-    if !args.yes {
-        let plan = client.apply(&asked, text).await?;
-        asked.base = base.or(Some(plan.base));
-        show(plan, view::planned)?;
-        if args.dry_run {
-            return Ok(exit::OK);
-        }
-        if !confirmed("\nLet all hosts load this file?")? {
-            return Err(Failure::Other("cancelled: nothing was changed".to_owned()));
-        }
-    }
-
-    let removal = plan_removal(&client, text).await;
-    if let Some(removal) = &removal {
-        // A file that will be refused must move nothing.
-        let plan = client.apply(&asked, text).await?;
-        // Somebody may apply another file during the drain.
-        asked.base.get_or_insert(plan.base);
-        if plan.hosts.iter().all(|host| host.state != FileState::Edited) {
-            removal.drain(common, &client).await.map_err(|why| {
-                Failure::Other(format!("{why}\nThe file was not applied, so no host was removed"))
-            })?;
-        }
-    }
-
-    asked.dry_run = false;
-    let report = client.apply(&asked, text).await;
-    if let Some(removal) = &removal
-        && !report.as_ref().is_ok_and(|report| !report.has_failed())
-    {
-        removal.call_off(&client).await;
-    }
-
-    let report = report?;
-    let failed = report.has_failed();
-    show(report, view::taken)?;
-    Ok(if failed { exit::FAILED } else { exit::OK })
-}
-
-/// vipd reports a file with mistakes, and the client a vipd that does not answer.
-async fn plan_removal(client: &Client, text: &str) -> Option<Removal> {
-    let (new, _) = config::parse(text).ok()?;
-    Removal::plan(&client.status().await.ok()?, |node| new.node_ix(node).is_some())
 }
 
 pub(super) async fn reload(common: &Common, yes: bool) -> Result<u8, Failure> {

@@ -21,7 +21,7 @@ pub(super) fn warning(config: &Config, name: &str) -> String {
     let _ = write!(
         out,
         "If it takes over without one that it needs, clients may not be served. After the join, add it \
-         to those `nodes` or write its own, and run `vipctl apply`."
+         to those `nodes` or write its own, with `vipctl edit`."
     );
     if !config.groups_without_start_hook(me).is_empty() {
         out += " Until it has a hook for `active`, it does not count as ready.";

@@ -1,5 +1,6 @@
 //! `vipctl`: turns arguments into a request to vipd, and prints the answer as text or JSON.
 
+mod apply;
 mod audit;
 mod check;
 mod completion;
@@ -7,6 +8,7 @@ mod confirm;
 mod decisions;
 pub mod doctor;
 mod drill;
+mod edit;
 mod events;
 mod explain;
 mod failure;
@@ -15,6 +17,7 @@ mod files;
 mod firewall;
 mod flaws;
 mod graceful;
+mod history;
 mod hook;
 mod import;
 mod init;
@@ -147,7 +150,11 @@ fn run(args: &Vipctl) -> Result<u8, Failure> {
         Command::Fence(args) => on_runtime(fence::fence(common, args)),
         Command::Hook(args) => on_runtime(hook::hook(common, args)),
         Command::Config { host } => on_runtime(files::config(common, host.as_deref())),
-        Command::Apply(args) => on_runtime(files::apply(common, args)),
+        Command::Apply(args) => on_runtime(apply::apply(common, args)),
+        // Not `on_runtime`: Ctrl-C is no success, and the edit stays.
+        Command::Edit(args) => runtime()?.block_on(edit::edit(common, args)),
+        Command::History { number } => on_runtime(history::history(common, *number)),
+        Command::Revert(args) => on_runtime(history::revert(common, args)),
         Command::Node(command) => on_runtime(node::node(common, command)),
         // Ctrl-C must also end its questions, and must not look like success.
         Command::Join { yes } => runtime()?.block_on(node::join(common, *yes)),

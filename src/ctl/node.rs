@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Component, Path};
 use std::time::Duration;
 
 use tokio::signal::unix::{SignalKind, signal};
@@ -22,17 +22,17 @@ use vipd_linux::system::{clock, image};
 use crate::api::client::Client;
 use crate::api::output::{Apply, Invite};
 use crate::api::view;
-use crate::cli::tools::{ApplyArgs, NodeCommand};
+use crate::cli::tools::{ApplyOptions, NodeCommand};
 use crate::cli::{CONFIG_FILE, Common, exit, host_name};
 use crate::daemon::rollout::joining::{Joining, Token, Welcome};
 use crate::preflight::{Preflight, Purpose, Verdict};
 
 use vipd_linux::process::program;
 
+use super::apply::apply_text;
 use super::check::finding_text;
 use super::decisions::operator;
 use super::failure::{Failure, cannot, cannot_write};
-use super::files::apply_text;
 use super::keygen::give_to_daemon;
 use super::terminal::{json, print, print_text};
 use super::unfinished_join::{self, Attempt};
@@ -52,14 +52,13 @@ pub(super) async fn node(common: &Common, command: &NodeCommand) -> Result<u8, F
             Edit::Replace { old, name, address, keys: set.join("\n") }
         }
         NodeCommand::Remove { names, yes } => {
-            let path = PathBuf::from(CONFIG_FILE);
-            let mut text = file(&path)?.1;
+            let mut text = file(CONFIG_FILE.as_ref())?.1;
             let base = file::hash(&text);
             for name in names {
                 text = Edit::Remove { name }.apply(&text).map_err(Failure::Usage)?;
             }
-            let args = ApplyArgs { file: path, yes, overwrite: false, dry_run: false };
-            return apply_text(common, &args, &text, base).await;
+            let how = ApplyOptions { yes, ..ApplyOptions::default() };
+            return apply_text(common, how, &text, base).await;
         }
     };
     let invitation = Client::new(common.socket()).invite(&edit, operator().as_deref()).await?;

@@ -85,8 +85,8 @@ fn warnings(status: &Status, since: Instant) -> Vec<String> {
         let found = hosts.values().next().copied().unwrap_or_default();
         let hosts = hosts.keys().copied().collect::<Vec<_>>().join(" and ");
         format!(
-            "the file is in force, but check {check} fails on {hosts}: {}. Correct the check and apply \
-             the file again, or repair what it tests. `vipctl status` says what this means for clients",
+            "the file is in force, but check {check} fails on {hosts}: {}. Correct the check with \
+             `vipctl edit`, or repair what it tests. `vipctl status` says what this means for clients",
             view::clean(found.trim_end_matches('.'))
         )
     };

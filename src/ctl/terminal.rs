@@ -72,6 +72,12 @@ pub(super) fn print(text: &[u8]) -> Result<(), Failure> {
     out.write_all(text).and_then(|()| out.flush()).map_err(Failure::Output)
 }
 
+/// Prints a remark that is no part of the command's result.
+pub(super) fn print_note(text: &str) {
+    // If stderr is closed, there is nowhere to report it.
+    let _ = writeln!(io::stderr(), "note: {text}");
+}
+
 pub(super) fn print_error(common: &Common, text: &str) {
     let color = stderr_color(common.color);
     let (on, off) = if color { ("\x1b[1;31m", "\x1b[0m") } else { ("", "") };

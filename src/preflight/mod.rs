@@ -5,6 +5,7 @@ pub(crate) mod address_in_use;
 mod container;
 mod elastic_ips;
 mod interfaces;
+pub(crate) mod new_file;
 pub(crate) mod programs;
 mod sandbox;
 pub(crate) mod secrets;
@@ -113,13 +114,22 @@ impl Preflight {
     }
 }
 
-/// Why the daemon of this host, which is the node `me` of `config`, does not take that file.
-pub(crate) async fn obstacles(config: Arc<Config>, me: usize) -> Vec<String> {
+/// What the daemon of this host finds, as the node `me` of `config`; `None` if the disk does not answer.
+async fn daemon_findings(config: Arc<Config>, me: usize) -> Option<Vec<Diagnosis>> {
     let tests = Preflight { config, member: Some(Member::Node(me)), purpose: Purpose::Apply };
     let same = tests.clone();
-    let files = on_disk(move || Ok([same.host(), same.files(Rights::Daemon)].concat()));
-    let Some(mut found) = files.await else { return vec!["the disk does not answer".to_owned()] };
+
+    let mut found = on_disk(move || Ok([same.host(), same.files(Rights::Daemon)].concat())).await?;
     found.extend(tests.services().await);
+    Some(found)
+}
+
+/// Why it does not take that file.
+pub(crate) async fn obstacles(config: Arc<Config>, me: usize) -> Vec<String> {
+    let Some(found) = daemon_findings(config, me).await else {
+        return vec!["the disk does not answer".to_owned()];
+    };
+
     let words = |Diagnosis { text, fix, .. }| match fix {
         Some(fix) => format!("{text} (fix: {fix})"),
         None => text,

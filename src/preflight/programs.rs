@@ -46,7 +46,7 @@ pub(super) fn all(config: &Config) -> impl Iterator<Item = Program<'_>> {
         Some(Program { kind: Kind::Hook, name: &hook.name, argv, user: user.as_deref() })
     });
     let checks = config.checks.iter().filter_map(|check| {
-        let Probe::Run { argv, user } = &check.what else { return None };
+        let Probe::Run { argv, user, .. } = &check.what else { return None };
         Some(Program { kind: Kind::Check, name: &check.name, argv, user: user.as_deref() })
     });
     let proxies = config.groups.iter().filter_map(|group| {

@@ -147,7 +147,11 @@ fn every_kind_of_check_can_be_configured() {
         ("ping = \"10.0.0.1\"", Probe::Ping("10.0.0.1".parse().unwrap())),
         (
             "run = [\"/bin/true\", \"a b\"]\nuser = \"root\"",
-            Probe::Run { argv: vec!["/bin/true".into(), "a b".into()], user: Some("root".into()) },
+            Probe::Run {
+                argv: vec!["/bin/true".into(), "a b".into()],
+                user: Some("root".into()),
+                role: None,
+            },
         ),
     ];
     for (keys, probe) in rows {
@@ -174,9 +178,9 @@ fn the_explanation_of_a_check_names_its_effect() {
     assert_eq!(
         lines,
         [
-            "check w: 127.0.0.1:5000 answers as PostgreSQL does, every 1s; after 2 failures in a row or 1.8s without an answer, a healthy host takes over writes",
+            "check w: 127.0.0.1:5000 answers as PostgreSQL does, every 1s; after 2 failures in a row or 4.3s without an answer, a healthy host takes over writes",
             "check haproxy-pg: HAProxy has 1 server or more up in pg, every 1s; after one failure \
-             or 1.3s without an answer, the node gets a penalty of 10",
+             or 4.3s without an answer, the node gets a penalty of 10",
         ]
     );
 }

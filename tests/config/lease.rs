@@ -256,7 +256,7 @@ proptest! {
 fn groups_with_a_lease_advertise_less_often() {
     let config = good(FILE);
     let [leased, plain] = config.groups.as_slice() else { panic!("{config:?}") };
-    assert_eq!((leased.interval, plain.interval), (Centis::LEASED_V3, Centis::DEFAULT_V3));
+    assert_eq!((leased.interval, plain.interval), (Centis::SECOND, Centis::SECOND));
 }
 
 #[test]

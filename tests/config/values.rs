@@ -40,14 +40,14 @@ fn a_group_has_its_defaults() {
     let config = good(&file("addresses = [\"192.168.34.85/24\"]"));
     let g = &config.groups[0];
     assert_eq!(g.priorities, [Priority(150), Priority(140), Priority(130)]);
-    assert_eq!((g.version, g.interval), (Version::V3, Centis::DEFAULT_V3));
+    assert_eq!((g.version, g.interval), (Version::V3, Centis::SECOND));
     assert!(!g.preempt);
     assert_eq!(g.transport, Transport::Multicast);
     assert_eq!(g.announce.refresh, Some(Duration::from_mins(1)));
     assert_eq!(g.restore_limit, 10);
     assert_eq!(g.proxy, None);
     let two = good(&file("version = 2\naddresses = [\"192.168.34.85/24\"]"));
-    assert_eq!(two.groups[0].interval, Centis::DEFAULT_V2);
+    assert_eq!(two.groups[0].interval, Centis::SECOND);
 }
 
 #[test]
@@ -211,12 +211,12 @@ fn the_explanation_of_a_group_names_its_behaviour() {
     let expected = "\
 cluster lb: hap1, hap2, hap3
 
-group g: virtual router 85, version 3, an advert every 100ms by multicast
+group g: virtual router 85, version 3, an advert every 1s by multicast
   preferred     hap1 (150), then hap2 (140), then hap3 (130)
   preemption    off: a healthy holder keeps the addresses
   addresses     192.168.34.85/24 on the interface in its network, else on the interface of the node's address
   safety        vrrp: if the network between the nodes fails, two of them may hold the addresses
-  failover      a dead holder is replaced 346 ms after its last advert; a planned move takes milliseconds
+  failover      a dead holder is replaced 3454 ms after its last advert; a planned move takes milliseconds
   proxy         haproxy.service on every node; the addresses move after 3 failures within 10m";
     assert_eq!(meaning, expected);
 }

@@ -129,6 +129,17 @@ impl Backend for Fake {
         Ok(vec![file_of("hap1", FileState::Same), file_of("hap2", FileState::Differs)])
     }
 
+    async fn replaced_files(&self) -> Result<Vec<vipd::api::EarlierFile>, ReloadError> {
+        Ok(vec![vipd::api::EarlierFile {
+            number: 1,
+            time: Timestamp::UNIX_EPOCH,
+            by: "root on hap1".into(),
+            was_in_force: true,
+            changes: Vec::new(),
+            text: Some(include_str!("../../conf/minimal.toml").into()),
+        }])
+    }
+
     async fn apply(&self, _: ApplyRequest, _file: String) -> Result<ApplyReport, ReloadError> {
         Ok(ApplyReport { hosts: vec![file_of("hap1", FileState::Takes)], ..ApplyReport::default() })
     }

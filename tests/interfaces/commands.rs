@@ -33,6 +33,8 @@ const OUTPUTS: &[(&str, &str)] = &[
     ("reload", "reload"),
     ("config", "files"),
     ("apply good.toml --yes", "apply"),
+    ("history", "history"),
+    ("revert --yes", "apply"),
     ("node add hap4 192.0.2.4", "invite"),
     ("node replace hap3 hap4 192.0.2.4", "invite"),
     ("check good.toml", "findings"),

@@ -25,6 +25,7 @@ const API: &[(&str, &str)] = &[
     ("POST /v1/reload", "api.reload"),
     ("POST /v1/reload?force=true", "api.reload"),
     ("POST /v1/files", "api.files"),
+    ("GET /v1/history", "api.earlier-files"),
     ("POST /v1/apply", "api.apply"),
     ("POST /v1/apply?dry-run=true&overwrite=true&base=7&by=me", "api.apply"),
     ("POST /v1/invite?name=hap4&address=192.0.2.4", "api.invite"),

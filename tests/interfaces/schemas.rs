@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use vipd::api::output::Outputs;
 use vipd::api::web::StatusPage;
 use vipd::api::{
-    ApplyReport, Connections, DecisionReport, ErrorBody, FileOfHost, Health, HookReport,
-    Invitation, MoveReport, ReloadReport,
+    ApplyReport, Connections, DecisionReport, EarlierFile, ErrorBody, FileOfHost, Health,
+    HookReport, Invitation, MoveReport, ReloadReport,
 };
 use vipd_core::monitoring::status::Status;
 use vipd_linux::state::events::{Page, Record};
@@ -30,6 +30,7 @@ pub(super) fn documents() -> Vec<(&'static str, Value)> {
         ("api.decision", written::<DecisionReport>()),
         ("api.drill", written::<String>()),
         ("api.error", written::<ErrorBody>()),
+        ("api.earlier-files", written::<Vec<EarlierFile>>()),
         ("api.events", written::<Page>()),
         ("api.fence", written::<()>()),
         ("api.files", written::<Vec<FileOfHost>>()),

@@ -28,6 +28,7 @@ fn complete(test: &str, kind: &str) -> Dir {
             format!(r#"{{"node":"hap2",{goal},"written":"2026-01-01T00:00:00Z"}}"#) + "\n",
         );
         dir.write("reset", "another boot\nwhen\nwhy\n");
+        dir.write("replaced", fs::read(super::recorded().join("0.8.0/node/replaced")).unwrap());
     }
     dir
 }

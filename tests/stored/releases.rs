@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use vipd::daemon::state::renamed;
 use vipd::daemon::state::state_dir::NODE;
 use vipd_core::commands::rollout::file::Applied;
+use vipd_core::commands::rollout::history::Replaced;
 use vipd_core::lease::audit::Entry;
 use vipd_core::monitoring::status::{Cause, Name, Severity};
 use vipd_core::node::event::decisions::Topic;
@@ -118,6 +119,10 @@ fn rewrite(dir: &Dir, name: &str) -> Vec<Value> {
                 old.first().map(|line| line["written"].as_str().unwrap().parse().unwrap());
             let now = written.unwrap_or_default();
             power::write(path, now, &power::read(path, now)).unwrap();
+        }
+        "replaced" => {
+            let read: Vec<Replaced> = stored::read_lines(&path.join(name)).unwrap();
+            durable::replace_json(&path.join(name), read).unwrap();
         }
         "fence-times" => Times::open(path).write().unwrap(),
         "leased" => rewrite_value::<Leased>(dir, name),

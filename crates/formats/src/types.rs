@@ -258,12 +258,10 @@ impl Centis {
     pub const MAX_V3: Self = Self(0x0fff);
     /// Largest interval of version 2: 255 s (RFC 3768 §5.3.7).
     pub const MAX_V2: Self = Self(25_500);
-    /// 100 ms, vipd's default in version 3.
-    pub const DEFAULT_V3: Self = Self(10);
-    /// The default in version 3 for groups with a lease, where adverts elect nobody: the RFC's 1 s.
-    pub const LEASED_V3: Self = Self(100);
-    /// 1 s, the default in version 2.
-    pub const DEFAULT_V2: Self = Self(100);
+    /// 100 ms, the interval of `vipctl init --fast`.
+    pub const FAST: Self = Self(10);
+    /// 1 s, the default of the RFCs.
+    pub const SECOND: Self = Self(100);
 
     /// `None` for zero and for more than version 2 could carry.
     pub const fn new(n: u16) -> Option<Self> {

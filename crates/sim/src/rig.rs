@@ -76,7 +76,18 @@ pub fn group(name: &str, vrid: u8, lines: &str) -> String {
     } else {
         format!("addresses = [\"{VIP}/24\"]\n")
     };
+    let lines = with_fast_adverts(lines);
     format!("[[group]]\nname = \"{name}\"\nsafety = \"vrrp\"\nvrid = {vrid}\n{addresses}{lines}\n")
+}
+
+/// The keys of a group without a lease. It gets the `interval` of `vipctl init --fast`, if it can
+/// and has none.
+pub fn with_fast_adverts(lines: &str) -> String {
+    let mut of_group = lines.lines().take_while(|line| !line.starts_with('['));
+    if of_group.any(|line| line.starts_with("interval") || line == "version = 2") {
+        return lines.to_owned();
+    }
+    format!("interval = \"100ms\"\n{lines}")
 }
 
 /// Addresses of both families, as a line of the file.

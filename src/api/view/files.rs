@@ -1,9 +1,13 @@
-//! `vipctl config` and `vipctl apply`: the files of all hosts.
+//! `vipctl config`, `vipctl apply` and `vipctl history`: the files of all hosts.
 
+use std::fmt::Write as _;
+
+use vipd_core::commands::finding::Finding;
+use vipd_core::commands::rollout::history::EarlierFile;
 use vipd_core::commands::rollout::report::{ApplyReport, FileOfHost, FileState};
 
 use super::View;
-use super::text::{Line, Row, Tone, cell, table};
+use super::text::{Line, Row, Tone, cell, clean, table};
 
 /// Which host has which file.
 pub fn files(hosts: &[FileOfHost], view: &View) -> String {
@@ -25,20 +29,67 @@ pub fn files(hosts: &[FileOfHost], view: &View) -> String {
 
 /// What a new file would change.
 pub fn planned(report: &ApplyReport, view: &View) -> String {
-    let ApplyReport { changes, costs, hosts, base: _ } = report;
-    let mut out = if changes.is_empty() {
+    let mut effects = report.costs.clone();
+    if !report.warnings.is_empty() {
+        effects.push("the warnings above may concern them".to_owned());
+    }
+    if effects.is_empty() {
+        effects.push(
+            "no connection is cut, unless a check of this file fails on the holder".to_owned(),
+        );
+    }
+
+    let hosts = hosts_table(&report.hosts, |state| outcome(state, "will load it"), view);
+    format!("{}For clients: {}.\n\n{hosts}", changes_and_warnings(report), effects.join(".\n"))
+}
+
+/// What became of a file whose changes have not been shown yet.
+pub fn taken_with_changes(report: &ApplyReport, view: &View) -> String {
+    changes_and_warnings(report) + &taken(report, view)
+}
+
+fn changes_and_warnings(report: &ApplyReport) -> String {
+    let mut out = if report.changes.is_empty() {
         "The file has the same meaning as the one in force here.\n".to_owned()
     } else {
-        changes.iter().flat_map(|change| [change, "\n"]).collect()
+        report.changes.iter().flat_map(|change| [change, "\n"]).collect()
     };
-    out += "\nFor clients: ";
-    if costs.is_empty() {
-        out += "no connection is cut, unless a check of this file fails on the holder";
-    } else {
-        out += &costs.join(".\n");
+
+    for Finding { about, text, fix, .. } in &report.warnings {
+        let _ = writeln!(out, "\nwarning: {}: {}", clean(about), clean(text));
+        out.extend(fix.iter().map(|fix| format!("  fix: {}\n", clean(fix))));
     }
-    out += ".\n\n";
-    out + &hosts_table(hosts, |state| outcome(state, "will load it"), view)
+    out + "\n"
+}
+
+/// The files that vipd has replaced on this host.
+pub fn history(files: &[EarlierFile], view: &View) -> String {
+    /// How many changes are listed for one file.
+    const SHOWN: usize = 5;
+    if files.is_empty() {
+        return "vipd has not replaced a file on this host yet.\n".to_owned();
+    }
+
+    let row = |file: &EarlierFile| {
+        let time = file.time.to_zoned(view.now.time_zone().clone()).strftime("%Y-%m-%d %H:%M:%S");
+        let state = if file.was_in_force { "in force" } else { "an edit that was never loaded" };
+        let texts = [file.number.to_string(), time.to_string(), file.by.clone(), state.to_owned()];
+
+        let mut changes: Vec<_> = file.changes.iter().take(SHOWN).cloned().collect();
+        match file.changes.len() {
+            0 => changes.push("the same settings as now".to_owned()),
+            count if count > SHOWN => changes.push(format!("and {} more", count - SHOWN)),
+            _ => {}
+        }
+        Row {
+            cells: texts.into_iter().map(|text| cell(text, Tone::Plain)).collect(),
+            below: changes.into_iter().map(|line| Line::new(line, Tone::Plain)).collect(),
+            prose: None,
+        }
+    };
+    let rows: Vec<_> = files.iter().map(row).collect();
+    table(&["FILE", "REPLACED", "BY", "WAS"], &rows, view.width, view.color)
+        + "\nBelow each file is what `vipctl revert` with its number would change.\n"
 }
 
 /// What became of an applied file.

@@ -23,7 +23,7 @@ use jiff::Zoned;
 pub use decisions::decided;
 pub use events::event;
 pub use explain::explain;
-pub use files::{files, planned, taken};
+pub use files::{files, history, planned, taken, taken_with_changes};
 pub use hooks::{hook, hooks};
 pub use moving::{drained, draining, moved, proxy_start};
 pub use overview::overview;

@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use vipd_core::fencing::steps::sole_supplies;
+use vipd_core::health::progress::Sign;
 use vipd_core::health::proxy_checks;
 use vipd_core::monitoring::status::{Standing, Status};
 use vipd_formats::config::{Check, Config, Device, Effect, Member, On, Probe, Sessions};
@@ -348,7 +349,13 @@ async fn run_check(
     if is_idle(config, me, check, status) {
         return Diagnosis::good("check", format!("{}: it counts only on the holder", check.name));
     }
-    let found = Prober::in_file(check, config).probe(check.timeout).await;
+    let mut prober = Prober::in_file(check, config);
+    let found = prober.probe(check.timeout).await;
+    if let (Ok(found), Some(Sign::Redirected)) = (&found, prober.clues().sign) {
+        let text = format!("{} tests nothing: {found}", check.name);
+        return Diagnosis::new("check", Verdict::Warning, text).fix(Check::AFTER_REDIRECT);
+    }
+
     let verdict = match (&found, check.effect) {
         (Ok(_), _) | (Err(ProbeError::Failed(_)), Effect::Role) => Verdict::Ok,
         (Err(ProbeError::Unknown(_)), _) if matches!(check.what, Probe::Progress(_)) => {

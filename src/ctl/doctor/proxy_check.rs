@@ -99,8 +99,7 @@ fn floating_source(config: &Config, group: &Group, service: &Service) -> Option<
         "HAProxy has {source} as its `source`, so a backup reaches none of those servers. It is then never ready, \
          and may not replace a holder that fails a check"
     );
-    let fix =
-        format!("write `effect = \"warn\"` in the check {}, and run `vipctl apply`", check.name);
+    let fix = format!("write `effect = \"warn\"` in the check {} with `vipctl edit`", check.name);
     Some(Diagnosis::new("proxy", Verdict::Warning, text).fix(fix))
 }
 

@@ -173,6 +173,13 @@ async fn show(unit: &str) -> Option<String> {
         .ok()
 }
 
+/// The names of the services that run on this host.
+pub(crate) async fn running_units() -> Vec<String> {
+    let arguments = ["list-units", "--type=service", "--state=running", "--plain", "--no-legend"];
+    let listed = systemctl(&arguments, LIMIT).await.unwrap_or_default();
+    listed.lines().filter_map(|line| line.split(' ').next()).map(str::to_owned).collect()
+}
+
 fn listeners() -> impl Iterator<Item = (SocketAddr, u32)> {
     sockdiag::listeners(LIMIT).unwrap_or_default().into_iter()
 }

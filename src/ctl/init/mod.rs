@@ -1,6 +1,7 @@
 //! `vipctl init`: writes the first configuration and its key.
 
 mod alerts;
+mod database;
 mod network;
 pub(super) mod own;
 mod steps;
@@ -112,7 +113,9 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
     let network = Network::listen(&hosts, address);
     let watch = runtime.block_on(watch::find(args.proxy.as_deref(), address, &hosts.nodes));
     let start = text(args, address, args.vrid.unwrap_or_else(|| network.free_vrid()), &hosts);
-    let text = with_graceful_if_safe(&start, &(watch.lines + &alerts::hooks(&args.alert)?));
+    let role_check = database::role_check(args.primary.as_deref())?;
+    let text =
+        with_graceful_if_safe(&start, &(watch.lines + &role_check + &alerts::hooks(&args.alert)?));
     let name = file.display().to_string();
     let (parsed, warnings) = match config::parse(&text) {
         Ok(parsed) => parsed,
@@ -121,6 +124,7 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
             return Ok(exit::FAILED);
         }
     };
+    runtime.block_on(database::refuse_blind_file(args, &parsed, address))?;
     let remarks = runtime.block_on(network.examine(&parsed, args.start))?;
 
     // Whoever breaks off at this question can simply begin again.
@@ -135,8 +139,7 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
     } else {
         writeln!(out, "wrote {name} and {key}\n")
     };
-    let roles = watch::note_on_roles(&parsed);
-    print(format!("{out}{}{roles}\n{remarks}", watch.report).as_bytes())?;
+    print(format!("{out}{}\n{remarks}", watch.report).as_bytes())?;
     print(runtime.block_on(super::doctor::host_warnings(&parsed, &hosts.me)).as_bytes())?;
     print(runtime.block_on(firewall::advice(&parsed, &hosts.me)).as_bytes())?;
 

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::net::{IpAddr, SocketAddr};
 
 use futures_util::future::join_all;
-use vipd_formats::config::{Config, Effect, Http, Probe, Proxy, Run, TlsClient, Trust};
+use vipd_formats::config::{Http, Probe, Run, TlsClient, Trust};
 use vipd_formats::types::Family;
 use vipd_linux::process::root::list::{List, OWN_FILE};
 use vipd_linux::proxy::without_process;
@@ -98,21 +98,6 @@ pub(super) async fn find(
         watch.say(&choice);
     }
     watch
-}
-
-/// A line for a new file that watches a database server without asking for its role; otherwise empty.
-pub(super) fn note_on_roles(config: &Config) -> &'static str {
-    let mut proxies = config.groups.iter().filter_map(|group| group.proxy.as_ref());
-    let has_database = proxies.any(Proxy::is_database_server);
-    let asks_for_role = config.checks.iter().any(|check| check.effect == Effect::Require);
-
-    if has_database && !asks_for_role {
-        "warning: this file cannot tell a primary from a replica, so the address may move to a replica and \
-         stay there. If only one host takes writes, add a check of its role: see \"Required checks\" in \
-         checks.md.\n"
-    } else {
-        ""
-    }
 }
 
 /// The services of this host that vipd may manage.
@@ -360,23 +345,4 @@ async fn rest_api(at: SocketAddr) -> Option<(SocketAddr, &'static str)> {
 
 fn listed(addresses: &[SocketAddr]) -> String {
     addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_database_gets_the_warning_about_replicas() {
-        for (unit, warns) in [("redis-server", true), ("redis-sentinel", false), ("nginx", false)] {
-            let file = format!(
-                "cluster = {{ name = 'lb' }}
-                [[node]]\nname = 'hap1'\naddress = '192.0.2.1'
-                [[group]]\nname = 'lb'\nvrid = 85\naddresses = ['192.0.2.85/24']
-                proxy = {{ unit = '{unit}.service' }}"
-            );
-            let (config, _) = vipd_formats::config::parse(&file).unwrap();
-            assert_eq!(note_on_roles(&config).contains("replica"), warns, "{unit}");
-        }
-    }
 }

@@ -9,10 +9,10 @@ use vipd_formats::config;
 use vipd_linux::system::clock;
 
 use crate::api::client::Client;
-use crate::cli::tools::{ApplyArgs, MigrateArgs};
+use crate::cli::tools::{ApplyOptions, MigrateArgs};
 use crate::cli::{CONFIG_FILE, Common};
+use crate::ctl::apply::apply_text;
 use crate::ctl::failure::Failure;
-use crate::ctl::files::apply_text;
 
 /// How long the hosts may take to agree, besides the term of the lease.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -43,9 +43,8 @@ pub(super) async fn apply(
     installed: &str,
     changed: &str,
 ) -> Result<u8, Failure> {
-    let (yes, dry_run) = (args.yes, args.dry_run);
-    let args = ApplyArgs { file: CONFIG_FILE.into(), yes, overwrite: false, dry_run };
-    apply_text(common, &args, changed, file::hash(installed)).await
+    let how = ApplyOptions { yes: args.yes, overwrite: false, dry_run: args.dry_run };
+    apply_text(common, how, changed, file::hash(installed)).await
 }
 
 pub(super) async fn wait_for(

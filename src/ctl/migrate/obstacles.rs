@@ -93,7 +93,7 @@ impl Files<'_> {
         for Group { name, .. } in converted.groups.iter().filter(is_changed) {
             found.push(format!(
                 "The addresses or the adverts of {name} have changed since the migration, so keepalived would \
-                 serve beside vipd. Take that change back with `vipctl apply`. Or make it in keepalived's \
+                 serve beside vipd. Take that change back with `vipctl edit`. Or make it in keepalived's \
                  files, too, {ALL_AT_ONCE}"
             ));
         }
@@ -105,7 +105,7 @@ impl Files<'_> {
         for ip in installed.written_addresses().difference(&known) {
             found.push(format!(
                 "{ip} was added since the migration, so keepalived would not serve it. Remove its group with \
-                 `vipctl apply`. Or add it to keepalived's files, {ALL_AT_ONCE}"
+                 `vipctl edit`. Or add it to keepalived's files, {ALL_AT_ONCE}"
             ));
         }
         found
@@ -184,7 +184,7 @@ fn without_starter(unit: &str, run: Run, state: &Unit, scripts: &[Commands]) -> 
     } else if run == Run::Active {
         Some(format!(
             "vipd stops {unit} when it leaves, and none of keepalived's scripts seems to start it, so clients \
-             would be refused. {PUT_BACK}. If it never had one, remove `run = \"active\"` with `vipctl apply`, \
+             would be refused. {PUT_BACK}. If it never had one, remove `run = \"active\"` with `vipctl edit`, \
              and run `systemctl enable {unit}` on every host"
         ))
     } else if state.is_disabled || state.state == State::Stopped {

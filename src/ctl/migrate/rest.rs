@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use vipd_formats::config::{Check, Config, Group, Hook, On, Probe, Product, Proxy, ProxyKind, Run};
 
-use crate::cli::CONFIG_FILE;
 use crate::ctl::doctor::new_checks::NewChecks;
 use crate::ctl::doctor::proposals::propose;
 use crate::ctl::doctor::service::Service;
@@ -228,7 +227,7 @@ async fn steps(
     served: &[Served<'_>],
     replaced: &Replaced,
 ) -> String {
-    let mut steps = vec![format!("Copy the file: `sudo cp {CONFIG_FILE} new.toml`.")];
+    let mut steps = vec!["Run `sudo vipctl edit`.".to_owned()];
     let (mut checks, mut remarks) = (NewChecks::for_file(config), BTreeSet::new());
     for one in served {
         let mut lines = vec![proxy_line(one.service, one.run)];
@@ -257,13 +256,14 @@ async fn steps(
     if !replaced.deletions.is_empty() {
         steps.push(with_list("Delete from it what these lines replace:", &replaced.deletions));
     }
-    steps.extend(unit_steps(served, replaced).await);
-    steps.extend(last_steps(served, replaced));
+    steps.push("Save the file, leave the editor, and confirm the change.".to_owned());
+    let steps =
+        unit_steps(served, replaced).await.into_iter().chain(around_edit(steps, served, replaced));
 
     let units: BTreeSet<_> = served.iter().map(Served::unit).collect();
     let mut out = format!(
         "\nvipd does not restart {}, and only your own checks would notice a hang. These steps change \
-         that. The `apply` cuts the connections, and a pair serves nobody for about 4 s, so do them all at a quiet \
+         that. The change of the file cuts the connections, and a pair serves nobody for up to 4 s, so do them all at a quiet \
          time. Leave out a group whose clients do not use the proxy.\n\n",
         Vec::from_iter(units).join(" and ")
     );
@@ -273,11 +273,10 @@ async fn steps(
 }
 
 /// The scripts and the new file, in an order that never leaves a holder without its proxy.
-fn last_steps(served: &[Served<'_>], replaced: &Replaced) -> Vec<String> {
+fn around_edit(mut steps: Vec<String>, served: &[Served<'_>], replaced: &Replaced) -> Vec<String> {
     const EDIT: &str = "On every host, take the commands that start, stop or restart the proxy out of your \
                         scripts, or they work against vipd. Keep a copy, because keepalived needs them if you \
                         go back:";
-    let mut steps = vec!["Run `sudo vipctl apply new.toml`.".to_owned()];
 
     if !replaced.edits.is_empty() {
         // Until the new file is in force, only the scripts start such a proxy.
@@ -323,7 +322,7 @@ fn remaining_cuts(future: &Config, served: &[Served<'_>]) -> String {
     for group in future.groups.iter().filter(is_cut) {
         let advice = match future.why_not_recommend_drain(group) {
             None => format!(
-                "To let them finish, add `{GRACEFUL}` to it with `vipctl apply`, unless its clients open a \
+                "To let them finish, add `{GRACEFUL}` to it with `vipctl edit`, unless its clients open a \
                  second connection, as in FTP"
             ),
             Some(why) => format!("The key `graceful` does not suit it: {why}"),

@@ -24,17 +24,14 @@ struct Owner {
 impl Secrets {
     /// Those of a file. Returns them with the file as a report may show it.
     pub(super) fn of_file(text: &str) -> (Self, String) {
-        match config::parse(text) {
-            Ok((config, _)) => {
-                let shown = redact::file_for_others(text);
-                let owner = |(name, given): (&str, Vec<String>)| Owner::new(name, &given, &shown);
-                (Self(given_texts(&config).map(owner).collect()), shown)
-            }
-            Err(_) => {
-                let why = "# The file has mistakes, so vipd cannot tell where its secrets are. See doctor.txt.\n";
-                (Self::default(), why.to_owned())
-            }
-        }
+        let Ok((config, _)) = config::parse(text) else {
+            let why = "# The file has mistakes, so vipd cannot tell where its secrets are. See doctor.txt.\n";
+            return (Self::default(), why.to_owned());
+        };
+
+        let shown = redact::file_for_others(text);
+        let owner = |(name, given): (&str, Vec<String>)| Owner::new(name, &given, &shown);
+        (Self(given_texts(&config).map(owner).collect()), shown)
     }
 
     /// Cleans a log, or the output of a command. An indented line continues the message above it.

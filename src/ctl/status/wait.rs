@@ -8,6 +8,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use vipd_core::monitoring::status::{DaemonState, Ready, Reported, Standing, Status};
 use vipd_formats::types::Instant;
+use vipd_linux::state::key_copies;
 use vipd_linux::system::{autostart, clock, image};
 
 use crate::api::client::{Client, ClientError};
@@ -16,7 +17,8 @@ use crate::cli::{CONFIG_FILE, Common, WITNESS_RUNTIME_DIR, exit};
 use crate::ctl::failure::Failure;
 use crate::ctl::is_witness;
 use crate::ctl::terminal::{json, print};
-use crate::setup::removed;
+use crate::daemon::state::file_on_disk;
+use crate::setup::{load, removed};
 
 /// The pause between two questions for the status.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -29,11 +31,16 @@ pub(in crate::ctl) async fn wait(common: &Common, timeout: Duration) -> Result<u
     let began = clock::now();
     let (mut first_answer, mut first_denial) = (None, None);
     let mut told = BTreeSet::new();
+    let key_examined_at = examine_key(common);
     loop {
         // The directory of a witness appears only when it starts.
         let socket = if is_witness(common) { common.witness_socket() } else { common.socket() };
         let (awaited, failure) = match Client::new(socket).status().await {
             Ok(status) => match readiness(&status, *first_answer.get_or_insert(status.now)) {
+                Ok(_) if awaits_key(&status, key_examined_at) => {
+                    let awaited = "vipd has not examined the changed cluster key yet";
+                    (awaited.to_owned(), Failure::Other(awaited.to_owned()))
+                }
                 Ok(summary) => {
                     let text = if common.json { json(&summary) } else { success(&summary) };
                     return print(text.as_bytes()).map(|()| exit::OK);
@@ -70,6 +77,31 @@ pub(in crate::ctl) async fn wait(common: &Common, timeout: Duration) -> Result<u
         }
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+/// As root, lets vipd read a cluster key that was changed. Returns when vipd will have examined that.
+fn examine_key(common: &Common) -> Option<Instant> {
+    if !common.has_default_socket() {
+        return None;
+    }
+    let (config, ..) = load::read(CONFIG_FILE.as_ref()).ok()?;
+    let key = config.secret?;
+
+    // If this fails, the status goes on saying that vipd cannot read the key.
+    let _ = key_copies::refresh();
+
+    // A copy is at least as young as its original.
+    let read_by_vipd = std::fs::metadata(key_copies::copy_of(&key).unwrap_or(key)).ok()?;
+    let age = read_by_vipd.modified().ok()?.elapsed().ok()?;
+    Some(clock::now() + file_on_disk::NOTICED_WITHIN.checked_sub(age)?)
+}
+
+/// A start or a reload after the change has already examined the key.
+fn awaits_key(status: &Status, examined_at: Option<Instant>) -> bool {
+    examined_at.is_some_and(|at| {
+        let changed_at = at.before(file_on_disk::NOTICED_WITHIN);
+        status.now < at && status.changed_at() < changed_at
+    })
 }
 
 /// Whether it is useless to wait for the vipd of the package.

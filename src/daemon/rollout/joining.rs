@@ -375,7 +375,13 @@ async fn admit_listed(
         details: Vec::new(),
         text: None,
     };
-    Ok(Ok(ApplyReport { base, changes: Vec::new(), costs: Vec::new(), hosts: vec![host] }))
+    Ok(Ok(ApplyReport {
+        warnings: Vec::new(),
+        base,
+        changes: Vec::new(),
+        costs: Vec::new(),
+        hosts: vec![host],
+    }))
 }
 
 /// Sends the files, and waits until the new host is ready.

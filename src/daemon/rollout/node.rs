@@ -8,7 +8,8 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tokio::sync::watch;
 use vipd_core::commands::rollout::Rollout;
-use vipd_core::commands::rollout::file::{Applied, Contact};
+use vipd_core::commands::rollout::file::{Applied, Contact, Doubts};
+use vipd_core::commands::rollout::history::Replaced;
 use vipd_core::commands::rollout::host::{Host, InForce, NodeHost};
 use vipd_core::commands::rollout::report::{FileOfHost, compare, of_witnesses};
 use vipd_core::monitoring::message::{File, Name, Words};
@@ -21,6 +22,7 @@ use vipd_linux::state::{config_file, durable};
 use vipd_linux::system::{clock, file};
 
 use crate::api::Unavailable;
+use crate::daemon::state::replaced_files;
 use crate::daemon::state::state_dir::{APPLIED, APPLYING, REMOVED};
 use crate::daemon::tasks::ending;
 use crate::daemon::tasks::reload::{Caller, Reloader};
@@ -30,7 +32,7 @@ use crate::setup::load::CONFIG_FILE;
 use super::change_lock::{self, ChangeLock, Permit};
 use super::exchange::{exchange, read_applied, store_applied, written};
 use super::joining::Tokens;
-use crate::preflight::{self, address_in_use};
+use crate::preflight::{self, address_in_use, new_file};
 use crate::setup::waiting::on_disk;
 
 /// The rollout of this node.
@@ -160,6 +162,10 @@ impl NodeHost for ThisNode {
         preflight::obstacles(Arc::new(config), me).await
     }
 
+    async fn doubts(&self, new: Config, me: usize) -> Doubts {
+        new_file::doubts(self.shared.config(), Arc::new(new), me).await
+    }
+
     fn last_connection(&self, node: &str) -> Option<Instant> {
         lock(&self.connections).get(node).copied()
     }
@@ -172,10 +178,20 @@ impl NodeHost for ThisNode {
         address_in_use::warnings(old, new).await
     }
 
-    async fn store_file(&self, text: &str) -> Result<(), String> {
+    async fn store_file(&self, text: &str) -> Result<Option<String>, String> {
         let path = &self.shared.options.config;
+
+        // An edit in another encoding is kept, too.
+        let old_path = path.clone();
+        let old = on_disk(move || file::read(&old_path, CONFIG_FILE)).await;
+
         let stored = config_file::store(path, text.to_owned()).await;
-        stored.map_err(|error| format!("cannot store {}: {error}", path.display()))
+        stored.map_err(|error| format!("cannot store {}: {error}", path.display()))?;
+        Ok(old.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
+    }
+
+    async fn keep(&self, files: Vec<Replaced>) {
+        replaced_files::keep(&self.shared.options.state_dir, files).await;
     }
 
     async fn reload(&self) -> Result<Vec<String>, String> {

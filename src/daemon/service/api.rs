@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use vipd_core::commands::requests::decisions::{DecisionReport, DecisionRequest};
+use vipd_core::commands::rollout::history::{self, EarlierFile};
 use vipd_core::monitoring::hook::State;
 use vipd_core::monitoring::message;
 use vipd_core::monitoring::status::{Condition, Status};
@@ -17,6 +18,7 @@ use crate::api::{
 };
 use crate::daemon::rollout::joining;
 use crate::daemon::rollout::node::files_of_hosts;
+use crate::daemon::state::replaced_files;
 use crate::daemon::tasks::reload::Caller;
 use crate::daemon::tasks::{drains, moving};
 
@@ -122,6 +124,17 @@ impl Backend for Service {
 
     async fn files(&self) -> Result<Vec<FileOfHost>, ReloadError> {
         Ok(files_of_hosts(&self.rollout).await)
+    }
+
+    async fn replaced_files(&self) -> Result<Vec<EarlierFile>, ReloadError> {
+        let kept = replaced_files::read(&self.shared.options.state_dir).await;
+        let kept = kept
+            .map_err(|why| ReloadError::Refused(format!("cannot read the earlier files: {why}")))?;
+
+        let in_force = self.shared.in_force();
+        let described =
+            tokio::task::spawn_blocking(move || history::describe(kept, &in_force.text));
+        Ok(described.await.map_err(|_| Unavailable::Stopping)?)
     }
 
     async fn apply(&self, asked: ApplyRequest, file: String) -> Result<ApplyReport, ReloadError> {

@@ -22,6 +22,8 @@ use crate::setup::load::{CONFIG_FILE, LoadError, keys, secrets};
 
 /// How often to look whether a file has changed.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// How long it takes at most until the status shows a change.
+pub(crate) const NOTICED_WITHIN: Duration = INTERVAL.saturating_add(Duration::from_secs(1));
 /// How often an edited file is tested against this host again, whose faults may have been repaired.
 const RETEST_INTERVAL: Duration = Duration::from_secs(15);
 

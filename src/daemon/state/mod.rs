@@ -6,6 +6,7 @@ pub(crate) mod files;
 pub(crate) mod history_files;
 pub(crate) mod membership_file;
 pub mod renamed;
+pub(crate) mod replaced_files;
 pub mod state_dir;
 pub(crate) mod store;
 pub(crate) mod vote_file;

@@ -69,6 +69,7 @@ pub const NODE: &[(StoredFile, Purpose)] = &[
     (LEASED, Purpose::Leased),
     (APPLIED, Purpose::Applied),
     (APPLYING, Purpose::Applying),
+    (super::replaced_files::FILE, Purpose::Replaced),
     (REMOVED, Purpose::Nothing),
     (NODE_NAME, Purpose::Nothing),
     (reset_reason::FILE, Purpose::Reset),

@@ -310,7 +310,7 @@ impl Shared {
 
         if let Some(why) = refusal {
             drop(all);
-            self.record(&hook, None, Duration::ZERO, failure(why));
+            self.record(&hook, None, Duration::ZERO, Outcome::failed(why));
         } else if hook_stats.status.last.as_ref().is_some_and(|last| last.kind == CHECKED) {
             // The script was repaired.
             (hook_stats.failing_since, hook_stats.status.last) = (None, None);
@@ -404,7 +404,7 @@ impl Shared {
                     hook::post(Post { url: url.clone(), token, tls: tls.clone(), body }, limit)
                         .await
                 }
-                Err(why) => failure(why),
+                Err(why) => Outcome::failed(why),
             },
         };
         let took = clock::now().since(begun);
@@ -477,11 +477,6 @@ impl Shared {
     }
 }
 
-fn failure(why: String) -> Outcome {
-    Outcome { result: Err(why), output: String::new(), called: false }
-}
-
-/// The token for a webhook. It is read for each call, because it may change.
 async fn token(file: Option<&Path>) -> Result<Option<Zeroizing<String>>, String> {
     let Some(path) = file.map(Path::to_owned) else { return Ok(None) };
     let read = tokio::task::spawn_blocking(move || {

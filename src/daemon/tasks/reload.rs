@@ -4,8 +4,10 @@ use std::fmt::Write as _;
 use std::future::Future;
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use tokio::sync::{Mutex, watch};
 use vipd_core::commands::requests::reloading::{check_keys, check_reload};
+use vipd_core::commands::rollout::history::Replaced;
 use vipd_core::commands::rollout::host::InForce;
 use vipd_core::commands::rollout::plan::divided_group;
 use vipd_core::monitoring::message;
@@ -20,6 +22,7 @@ use crate::api::{ReloadError, ReloadReport};
 use crate::daemon::mailbox::messages::{Input, NewConfig};
 use crate::daemon::state::file_on_disk::{FileOnDisk, Version};
 use crate::daemon::state::files::NodeFiles;
+use crate::daemon::state::replaced_files;
 use crate::setup::load::{Loaded, load};
 use crate::setup::waiting::{RELOAD, blocking};
 
@@ -116,7 +119,16 @@ impl Reloader {
         self.on_disk.set_loaded(Version::new(&config, keys.as_ref()));
         self.configure_tasks(&config);
         self.fencing.changed.notify_one();
-        self.shared.in_force.send_replace(Arc::new(InForce { config, text, keys }));
+        let hash = config.file_hash();
+        let old = self.shared.in_force.send_replace(Arc::new(InForce { config, text, keys }));
+
+        // `apply` knows who has replaced the file, and keeps it by itself.
+        if caller != Caller::Apply && old.config.file_hash() != hash {
+            let by = format!("a reload on {}", self.shared.node);
+            let file =
+                Replaced { at: Timestamp::now(), by, was_in_force: true, text: old.text.clone() };
+            replaced_files::keep(&self.shared.options.state_dir, vec![file]).await;
+        }
         if !warnings.is_empty() {
             tracing::warn!("{warnings}");
         }

@@ -205,7 +205,11 @@ fn a_script_check_depends_on_the_exit_status() {
         let script = |text: &str| {
             let path = dir.write("healthy", &format!("#!/bin/sh\n{text}\n"));
             mode(&path, 0o755);
-            Probe::Run { argv: vec![path.to_str().unwrap().into(), "x".into()], user: None }
+            Probe::Run {
+                argv: vec![path.to_str().unwrap().into(), "x".into()],
+                user: None,
+                role: None,
+            }
         };
         assert_good(probe(&script("id -un; echo \"good: $1\"")).await, "good: x");
         assert_good(probe(&script("[ \"$(id -un)\" = nobody ]")).await, "exit status 0");
@@ -221,7 +225,7 @@ fn a_script_check_depends_on_the_exit_status() {
         mode(&dir.path("healthy"), 0o757);
         assert_bad(probe(&writable).await, "everybody may write to it");
         // A script that cannot be run gives no result, neither good nor bad.
-        let missing = Probe::Run { argv: vec!["/nonexistent".to_owned()], user: None };
+        let missing = Probe::Run { argv: vec!["/nonexistent".to_owned()], user: None, role: None };
         let found = Prober::new(&missing).probe(SHORT_TIMEOUT).await;
         assert!(matches!(found, Err(ProbeError::Unknown(_))), "{found:?}");
     });

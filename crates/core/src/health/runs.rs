@@ -13,6 +13,9 @@ use super::progress::{Clues, Grace, Sign};
 /// If a run ends this long after its time limit, this host has paused.
 const OVERRUN: Duration = Duration::from_millis(100);
 
+/// A pause between two runs may be shortened by less than one part in so many.
+const JITTER: u32 = 7;
+
 /// A proxy at its limit has room now and then. It counts as full until it has had room for this long.
 const FULL_FOR: Duration = Duration::from_secs(10);
 
@@ -53,6 +56,8 @@ pub struct CheckRuns {
     last_full: Option<CheckRun>,
     /// When the first and the last run began that the proxy has left waiting, until it answers one.
     wait: Option<Range<Instant>>,
+    /// If only time is missing until a silent check fails: how long until a run can decide that.
+    decides_in: Duration,
 }
 
 impl CheckRuns {
@@ -65,6 +70,7 @@ impl CheckRuns {
             reported_clues: Clues::default(),
             last_full: None,
             wait: None,
+            decides_in: Duration::ZERO,
         }
     }
 
@@ -92,6 +98,13 @@ impl CheckRuns {
             Some(time) => self.debounce.end_unanswered(run.began, time),
             None => self.debounce.end(run.passed),
         };
+
+        let decides_at =
+            self.debounce.silent_since().zip(time_to_fail).map(|(since, time)| since + time);
+        let is_awaited = has_timed_out && self.debounce.fails_with_next_run();
+        self.decides_in = decides_at
+            .filter(|_| is_awaited)
+            .map_or(Duration::ZERO, |at| at.since(run.began + run.took));
 
         // Operators need the current reason of a failure.
         let verdict = self.debounce.verdict();
@@ -161,7 +174,15 @@ impl CheckRuns {
 
     /// The time until the next run.
     pub fn pause(&self) -> Duration {
-        self.debounce.pause(self.check.interval, self.check.fast_interval)
+        let usual = self.debounce.pause(self.check.interval, self.check.fast_interval);
+
+        // A run that began just too early to decide would put the verdict off by its whole time limit.
+        let would_delay_verdict = self.decides_in < usual + self.check.timeout;
+        if would_delay_verdict {
+            usual.max(self.decides_in + self.decides_in / JITTER)
+        } else {
+            usual
+        }
     }
 }
 
@@ -242,6 +263,11 @@ impl Debounce {
     /// it. That happens only once in a row, so that a check can still fail on an overloaded host.
     pub fn discards(&mut self, overrun: Duration) -> bool {
         overrun >= OVERRUN && !std::mem::replace(&mut self.has_discarded, true)
+    }
+
+    /// Whether enough runs have failed for one more to make the check fail.
+    fn fails_with_next_run(&self) -> bool {
+        self.verdict != Some(false) && self.contrary_runs + 1 >= self.fall
     }
 
     /// Since when no run has got an answer.

@@ -52,7 +52,7 @@ impl Script {
     }
 
     fn of_check(check: &Check) -> Option<Self> {
-        let Probe::Run { argv, user } = &check.what else { return None };
+        let Probe::Run { argv, user, .. } = &check.what else { return None };
         Some(Self { user: user.clone()?, recipient: String::new(), argv: argv.clone() })
     }
 }

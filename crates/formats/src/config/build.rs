@@ -2,6 +2,7 @@
 
 use crate::config::sections::cluster::VoterMode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::Config;
 use super::digest::FileHashes;
@@ -17,13 +18,18 @@ use super::sections::watchdog::WatchdogKeys;
 use super::value::Value as _;
 
 impl FileKeys {
+    pub(super) fn written_lease(&self) -> Option<Duration> {
+        Some(self.cluster.as_ref()?.lease.given()?.value)
+    }
+
     pub(super) fn build(mut self) -> Option<Config> {
         let explicit: Vec<_> = self.nodes.iter().map(|n| n.priority.get()).collect();
         let derive = |g| Some((assign(&overrides(&self, g)).ok()?, safety(&self, g)));
         let derived: Vec<_> = self.groups.iter().map(derive).collect::<Option<_>>()?;
+        let lease = self.written_lease();
         let groups = self.groups.iter_mut().zip(derived);
         let groups: Vec<_> = groups
-            .map(|(g, (all, safety))| g.build(&self.nodes, all, safety))
+            .map(|(g, (all, safety))| g.build(&self.nodes, all, safety, lease))
             .collect::<Option<_>>()?;
         let nodes = self.nodes.iter_mut().zip(assign(&explicit).ok()?);
         let cluster = self.cluster.as_ref()?;

@@ -96,7 +96,7 @@ impl Edit {
                 rename_in_lists(file.as_table_mut(), old, Some(name));
             }
         }
-        Ok(file.to_string())
+        Ok(super::times::keep_patience(text, file.to_string()))
     }
 }
 
@@ -170,10 +170,7 @@ fn place(file: &mut DocumentMut, name: &str) -> Option<usize> {
 fn unknown(file: &mut DocumentMut, name: &str) -> String {
     let is_named = |host: &mut dyn TableLike| host.get("name").and_then(Item::as_str) == Some(name);
     if tables(file.as_table_mut(), "witness").into_iter().any(is_named) {
-        return format!(
-            "{name} is a witness. Change its [[witness]] in a copy of the file, and run `vipctl \
-             apply FILE`"
-        );
+        return format!("{name} is a witness. Change its [[witness]] with `vipctl edit`");
     }
     format!("the file has no node {name}; it has {}", names(file).join(", "))
 }
@@ -327,11 +324,11 @@ priorities = { hap1 = 100, hap2 = 90 }
     }
 
     #[test]
-    fn a_node_is_added_and_nothing_else_changes() {
+    fn a_third_node_is_added_with_a_lease_and_nothing_else_changes() {
         let new = edit(&addition("hap3", "")).unwrap();
         let added = "\n[[node]]\nname = \"hap3\"\naddress = \"192.168.34.139\"\n";
         assert!(new.contains(added), "{new}");
-        assert_eq!(new.replace(added, ""), FILE);
+        assert_eq!(new.replace(added, "").replace(", lease = \"3s\"", ""), FILE);
         let why = edit(&addition("hap2", "")).unwrap_err();
         assert!(why.contains("node replace"), "{why}");
     }

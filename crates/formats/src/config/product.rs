@@ -41,14 +41,20 @@ const NAMES: [(Product, &[&str]); 8] = [
 ];
 
 /// Programs that are named after a database, and only stand beside one.
-const BESIDE_DATABASES: [&str; 7] =
-    ["router", "proxy", "pool", "maxscale", "mongos", "sentinel", "postgrest"];
+const BESIDE_DATABASES: [&str; 8] =
+    ["exporter", "router", "proxy", "pool", "maxscale", "mongos", "sentinel", "postgrest"];
 
 impl Product {
     /// The product that a unit or a program with this name runs.
     pub fn named(name: &str) -> Self {
         let found = NAMES.iter().find(|(_, words)| words.iter().any(|word| name.contains(word)));
         found.map_or(Self::Unknown, |(product, _)| *product)
+    }
+
+    /// Whether the unit with this name is a database server itself.
+    pub fn is_database_server(unit: &str) -> bool {
+        Self::named(unit) == Self::Database
+            && !BESIDE_DATABASES.iter().any(|word| unit.contains(word))
     }
 
     /// The settings that end its long connections before a drain has to.
@@ -98,8 +104,7 @@ impl Proxy {
 
     /// Whether it is the unit of a database server, whose files an operator may be at work on.
     pub fn is_database_server(&self) -> bool {
-        let is_beside = |unit: &str| BESIDE_DATABASES.iter().any(|word| unit.contains(word));
-        self.product() == Product::Database && self.unit().is_some_and(|unit| !is_beside(unit))
+        self.unit().is_some_and(Product::is_database_server)
     }
 
     /// Which program the proxy is.

@@ -1,15 +1,51 @@
-//! The times that vipd's tools write into a new file. The defaults are shorter, and must stay so.
+//! The times that vipd's tools write into a file. The default of `lease` is shorter, and cannot change,
+//! because all hosts must agree on it.
 
 use std::time::Duration;
 
-use toml_edit::DocumentMut;
+use toml_edit::{DocumentMut, value};
 
-use super::Config;
+use super::value::show;
+use super::{Config, Group, Lease, parse};
 
 /// The `lease` that rides out a pause of 2 s.
 pub const PATIENT_LEASE: &str = "3s";
 /// The `interval` that does the same without a lease.
 pub const PATIENT_INTERVAL: &str = "1s";
+
+/// From this [patience](Config::patience) on, a group rides out the usual pauses of a virtual machine.
+pub const PATIENT: Duration = Duration::from_secs(1);
+
+/// If the file `new` turns the lease on, the term with which it tolerates the same pause as `old`.
+pub fn lease_for(old: &Config, new: &Config) -> Option<String> {
+    if old.needs_lease() {
+        return None;
+    }
+
+    let gets_lease =
+        |was: &&Group| new.groups.iter().any(|is| is.name == was.name && is.safety.is_leased());
+    let patience = old.groups.iter().filter(gets_lease).map(|group| old.patience(group)).max()?;
+    Some(show(patience.clamp(Lease::default().term, Lease::LONGEST)))
+}
+
+/// Writes that term into the text `new`, unless it has a `lease`.
+pub fn keep_patience(old: &str, new: String) -> String {
+    let with_lease = || {
+        let term = lease_for(&parse(old).ok()?.0, &parse(&new).ok()?.0)?;
+
+        let mut file: DocumentMut = new.parse().ok()?;
+        let cluster = file.get_mut("cluster")?;
+        if cluster.get("lease").is_some() {
+            return None;
+        }
+        cluster["lease"] = value(term);
+        if let Some(inline) = cluster.as_inline_table_mut() {
+            inline.fmt();
+        }
+        Some(file.to_string())
+    };
+    with_lease().unwrap_or(new)
+}
 
 /// What to add to the file `text`, if it is impatient only because it names no time.
 pub fn missing_line(config: &Config, text: &str) -> Option<String> {
@@ -20,13 +56,13 @@ pub fn missing_line(config: &Config, text: &str) -> Option<String> {
     let names_lease = file.get("cluster")?.get("lease").is_some();
 
     for (ix, group) in config.groups.iter().enumerate() {
-        if config.patience(group) >= Duration::from_secs(1) {
+        if config.patience(group) >= PATIENT {
             continue;
         }
         if group.safety.is_leased() && !names_lease {
             return Some(format!("`lease = \"{PATIENT_LEASE}\"` under [cluster]"));
         }
-        if !group.safety.is_leased() && file.get("group")?.get(ix)?.get("interval").is_none() {
+        if !group.routers.is_empty() && file.get("group")?.get(ix)?.get("interval").is_none() {
             return Some(format!("`interval = \"{PATIENT_INTERVAL}\"` in each [[group]]"));
         }
     }
@@ -37,11 +73,55 @@ pub fn missing_line(config: &Config, text: &str) -> Option<String> {
 mod tests {
     use super::*;
 
+    fn file(nodes: u8, cluster: &str, group: &str) -> String {
+        let node = |n| format!("[[node]]\nname = 'n{n}'\naddress = '192.0.2.{n}'\n");
+        format!(
+            "cluster = {{ name = 'c', secret = '/s'{cluster} }}\n{}
+             [[group]]\nname = 'g'\nvrid = 1\naddresses = ['192.0.2.9/24']\n{group}",
+            (1..=nodes).map(node).collect::<String>()
+        )
+    }
+
+    fn patience_ms(text: &str) -> u128 {
+        parse(text).unwrap().0.longest_patience().as_millis()
+    }
+
+    #[test]
+    fn a_group_without_a_lease_is_as_patient_as_the_written_one() {
+        for (cluster, group, expected) in [
+            ("", "", 3000),
+            (", lease = '3s'", "", 3000),
+            (", lease = '1s'", "", 990),
+            (", lease = '220ms'", "", 300),
+            (", lease = '3s'", "interval = '100ms'", 300),
+            (", lease = '220ms'", "version = 2", 3000),
+            (", lease = '3s'", "routers = [{ address = '192.0.2.7' }]", 300),
+        ] {
+            assert_eq!(patience_ms(&file(2, cluster, group)), expected, "{cluster} {group}");
+        }
+    }
+
+    #[test]
+    fn a_third_host_keeps_the_pause_that_a_pair_tolerates() {
+        for (cluster, group, expected) in [
+            ("", "", 3000),
+            ("", "interval = '100ms'", 300),
+            ("", "interval = '10ms'", 220),
+            ("", "interval = '30s'", 10_000),
+            (", lease = '220ms'", "interval = '100ms'", 220),
+        ] {
+            let three = keep_patience(&file(2, cluster, group), file(3, cluster, group));
+            assert_eq!(patience_ms(&three), expected, "{three}");
+        }
+        assert_eq!(keep_patience(&file(3, "", ""), file(4, "", "")), file(4, "", ""));
+    }
+
     #[test]
     fn only_a_time_that_nobody_chose_is_missing() {
         let witness = "witness = [{ name = 'w', address = '192.0.2.3' }]";
         for (cluster, more, group, expected) in [
-            ("", "", "", Some("`interval")),
+            ("", "", "", None),
+            ("", "", "routers = [{ address = '192.0.2.7' }]", Some("`interval")),
             ("", "", "interval = '100ms'", None),
             ("", "", "version = 2", None),
             ("", witness, "", Some("`lease")),
@@ -52,7 +132,7 @@ mod tests {
                  {more}\n[cluster]\nname = 'c'\nsecret = '/s'\n{cluster}
                  [[group]]\nname = 'g'\nvrid = 1\naddresses = ['192.0.2.9/24']\n{group}"
             );
-            let line = missing_line(&crate::config::parse(&text).unwrap().0, &text);
+            let line = missing_line(&parse(&text).unwrap().0, &text);
             assert_eq!(line.as_deref().and_then(|line| line.split(' ').next()), expected, "{text}");
         }
     }

@@ -202,7 +202,7 @@ impl Prober {
             Probe::Neighbour(ip) => Box::new(neighbour::Neighbour::new(ip)),
             Probe::Ping(ip) => Box::new(ping::Ping::new(ip)),
             Probe::BuiltIn(_) => Box::new(BuiltIn),
-            Probe::Run { argv, user } => Box::new(run::Run::new(argv, user)),
+            Probe::Run { argv, user, role } => Box::new(run::Run::new(argv, user, role)),
         })
     }
 

@@ -22,11 +22,14 @@ pub struct Outcome {
     pub output: String,
     /// Whether the script ran or the server was asked at all.
     pub called: bool,
+    /// The status with which a script has ended by itself.
+    pub exit_code: Option<i32>,
 }
 
 impl Outcome {
-    fn failed(why: impl Into<String>) -> Self {
-        Self { result: Err(why.into()), output: String::new(), called: false }
+    /// A call that could not be made.
+    pub fn failed(why: impl Into<String>) -> Self {
+        Self { result: Err(why.into()), output: String::new(), called: false, exit_code: None }
     }
 }
 

@@ -90,5 +90,5 @@ async fn read_answer(mut answer: Response<Incoming>) -> Outcome {
     }
     let status = answer.status();
     let result = if status.is_success() { Ok(()) } else { Err(format!("answered {status}")) };
-    Outcome { result, output: tail.text(), called: true }
+    Outcome { result, output: tail.text(), called: true, exit_code: None }
 }

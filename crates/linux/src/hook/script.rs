@@ -86,10 +86,11 @@ pub(crate) async fn run_until_killed(script: Script, limit: Duration) -> (Outcom
     let mut streams = Streams::new(out.into(), err.into());
     let (mut writing, mut done) = (pin!(write_input(input, script.input)), false);
     let (mut tail, mut unkillable) = (Tail::default(), false);
+    let mut exit_code = None;
     let result = loop {
         tokio::select! {
             biased;
-            status = child.ended() => break match status {
+            status = child.ended() => break match status.inspect(|status| exit_code = status.code()) {
                 Ok(status) if status.success() => Ok(()),
                 Ok(status) if script.ignores_status && status.code().is_some() => Ok(()),
                 Ok(status) => Err(spawn::describe_end(status)),
@@ -113,7 +114,7 @@ pub(crate) async fn run_until_killed(script: Script, limit: Duration) -> (Outcom
     };
     // A process that left the group may keep the pipes open forever.
     let _ = timeout(OUTPUT_WAIT, rest).await;
-    (Outcome { result, output: tail.text(), called: true }, unkillable.then_some(child))
+    (Outcome { result, output: tail.text(), called: true, exit_code }, unkillable.then_some(child))
 }
 
 async fn start(script: &Script) -> Result<Spawned, String> {

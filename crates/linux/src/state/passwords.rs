@@ -78,3 +78,18 @@ pub(crate) fn is_public(secret: &Secret) -> Result<bool, String> {
     let found = std::fs::metadata(&path).map_err(|e| format!("{}: {e}", path.display()))?;
     Ok(found.mode() & 0o007 != 0)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_reads_the_same_from_any_editor() {
+        let path = std::env::temp_dir().join(format!("vipd-password-{}", std::process::id()));
+        for text in [" a b", " a b\n", " a b \r\n", "\u{feff} a b\r\n\r\n"] {
+            std::fs::write(&path, text).unwrap();
+            assert_eq!(*read_file(&path).unwrap(), " a b", "{text:?}");
+        }
+        std::fs::remove_file(&path).unwrap();
+    }
+}

@@ -234,6 +234,25 @@ mod tests {
     }
 
     #[test]
+    fn only_windows_line_ends_that_break_a_script_are_refused() {
+        let script = std::env::temp_dir().join(format!("vipd-line-ends-{}", std::process::id()));
+        for (text, is_refused) in [
+            ("#!/bin/sh\r\nexit 0\r\n", true),
+            ("#!/usr/bin/env python3\r\n", true),
+            ("#!/usr/bin/perl -w\r\n", false),
+            ("#!/bin/sh\nprintf 'PING\r\n'\n", false),
+        ] {
+            fs::write(&script, text).unwrap();
+            set(&script, 0o755);
+
+            let flaw = check_program(&script, &[nix::unistd::geteuid().as_raw()]).err();
+            let names_cause = flaw.map(|flaw| flaw.to_string().contains("Windows line ends"));
+            assert_eq!(names_cause, is_refused.then_some(true), "{text:?}");
+        }
+        fs::remove_file(&script).unwrap();
+    }
+
+    #[test]
     #[ignore = "needs root"]
     fn a_program_of_another_user_or_group_is_refused() {
         let path = std::env::temp_dir().join(format!("vipd-stranger-{}", std::process::id()));

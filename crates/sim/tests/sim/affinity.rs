@@ -23,7 +23,7 @@ pub(crate) fn second_group(affinity_mode: Affinity, preempt: bool) -> String {
     let _ = write!(
         text,
         "[[group]]\nname = \"h\"\nsafety = \"vrrp\"\nvrid = 8\naddresses = [\"10.0.0.102/32\"]\n\
-         preempt = {preempt}\n{key} = \"pair\"\n\
+         interval = \"100ms\"\npreempt = {preempt}\n{key} = \"pair\"\n\
          [[check]]\nname = \"{CHECK}\"\ntcp = \"10.0.9.9:3260\"\ninterval = \"100ms\"\n\
          timeout = \"50ms\"\ngroups = [\"h\"]\n"
     );

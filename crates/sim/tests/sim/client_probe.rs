@@ -30,6 +30,8 @@ fn started_in(seed: u64, cluster: &str, group: &str, prepare: impl Fn(&mut World
     let node = |n| {
         format!("[[node]]\nname = 'lb{n}'\naddress = '192.0.2.{n}'\npriority = {}\n", 250 - 50 * n)
     };
+    let has_lease = !group.contains("safety = 'vrrp'");
+    let group = if has_lease { group.to_owned() } else { vipd_sim::rig::with_fast_adverts(group) };
     let text = format!(
         "cluster = {{ name = 'c', secret = '/s'{cluster} }}\n{}[[group]]\nname = 'lb'\nvrid = 1\n{group}",
         [1, 2, 3].map(node).concat()

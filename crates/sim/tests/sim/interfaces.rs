@@ -42,8 +42,8 @@ fn card(index: IfIndex, name: &str, up: bool) -> Link {
 fn started(safety: &str, lines: &str, without: Option<u8>) -> World {
     let node = |n| format!("[[node]]\nname = \"lb{n}\"\naddress = \"192.0.2.{n}\"\n");
     let text = format!(
-        "cluster = {{ name = \"c\", secret = \"/s\" }}\n{}[[group]]\nname = \"lb\"\nvrid = 1\n\
-         safety = \"{safety}\"\n{lines}\n",
+        "cluster = {{ name = \"c\", secret = \"/s\", lease = \"220ms\" }}\n\
+         {}[[group]]\nname = \"lb\"\nvrid = 1\nsafety = \"{safety}\"\n{lines}\n",
         [1, 2, 3].map(node).concat()
     );
     let mut world = World::new(0, parse(&text), |n, host| {

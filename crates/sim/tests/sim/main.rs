@@ -102,7 +102,8 @@ impl Cluster {
         }
         let _ = write!(
             text,
-            "[[group]]\nname = \"g\"\nsafety = \"vrrp\"\nvrid = 7\naddresses = [{}]\npreempt = {}\n",
+            "[[group]]\nname = \"g\"\nsafety = \"vrrp\"\nvrid = 7\ninterval = \"100ms\"\n\
+             addresses = [{}]\npreempt = {}\n",
             addresses.join(", "),
             self.preempt
         );

@@ -20,6 +20,7 @@ const PATIENT: &str = "interval = '1s'\n";
 const CHECK: &str = "[[check]]\ntcp = '127.0.0.1:5000'\n";
 
 fn file(keys: &str) -> String {
+    let keys = vipd_sim::rig::with_fast_adverts(keys);
     format!(
         "cluster = {{ name = 'c', secret = '/s' }}\n\
          [[node]]\nname = 'lb1'\naddress = '192.0.2.1'\npriority = 200\n\
@@ -382,7 +383,7 @@ fn a_backup_without_vipd_is_a_warning() {
 fn different_files_leave_one_holder() {
     let text = file(&format!("{CHECK}effect = 'score'\nweight = 20\n"));
     for (old, new) in
-        [("vrid = 1", "vrid = 2"), ("vrid = 1", "vrid = 1\nversion = 2"), ("= 200", "= 250")]
+        [("vrid = 1", "vrid = 2"), ("interval = \"100ms\"", "version = 2"), ("= 200", "= 250")]
     {
         let mut world = start(1, &text, 0);
         world.step(1, reload(parse(&text.replace(old, new))));

@@ -25,7 +25,8 @@ const AT_ADDRESS: &str = "[[check]]\nhttp = 'http://192.0.2.9/'\n";
 /// Clusters that have run for a while. The check has failed from the start on the hosts in `failing`.
 fn clusters(lines: &str, failing: &[u8]) -> [World; 2] {
     ["lease", "vrrp"].map(|safety| {
-        let config = file(3, &format!("safety = '{safety}'\n{lines}"));
+        let interval = if safety == "vrrp" { "interval = '100ms'" } else { "" };
+        let config = file(3, &format!("safety = '{safety}'\n{interval}\n{lines}"));
         let mut world = World::new(0, config, |n, host| host.check_fails = failing.contains(&n));
         (0..3).for_each(|host| world.step(host, Event::Gate(Ok(()))));
         world.run(20 * S);

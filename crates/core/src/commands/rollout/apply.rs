@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use vipd_formats::config::{self, Config};
+use vipd_formats::config::{self, Config, Diagnostic, redact};
 
+use crate::commands::finding::{Finding, Verdict};
 use crate::commands::requests::errors::ReloadError;
 use crate::monitoring::status::Status;
 
@@ -48,7 +49,7 @@ impl<H: NodeHost> Rollout<H> {
         text: String,
         known: &[u64],
     ) -> Result<ApplyReport, ReloadError> {
-        let (new, _) = config::parse(&text)
+        let (new, warnings) = config::parse(&text)
             .map_err(|mistakes| refuse(config::render(&mistakes, "the file", &text, false)))?;
         if new.validate_for(self.host.name()).is_err() {
             return Err(refuse(
@@ -56,6 +57,7 @@ impl<H: NodeHost> Rollout<H> {
             ));
         }
         let in_force = self.host.in_force();
+        refuse_hidden_secrets(&text, &in_force.text)?;
         if in_force.keys.is_none() && in_force.config.voters().count() > 1 {
             return Err(refuse(
                 "the hosts have no `secret`, so they cannot send each other a file. Create one \
@@ -75,6 +77,7 @@ impl<H: NodeHost> Rollout<H> {
             dry_run: asked.dry_run,
         };
         let mut report = plan.report(&file).map_err(ReloadError::Refused)?;
+        report.warnings.extend(new_warnings(warnings, &in_force.text));
         self.check_silent_routers(&hosts, &status, (&in_force.config, &new)).await?;
         report.costs.extend(self.host.taken_addresses(&in_force.config, &new).await);
         if !asked.dry_run && !report.call_off_if_edited() {
@@ -148,7 +151,7 @@ impl<H: NodeHost> Rollout<H> {
         let request = Request::Look { new: new.map(str::to_owned) };
         let look = async |to: Contact| {
             let file = if to.node == self.host.name() {
-                Ok(self.look(new).await)
+                Ok(self.review(new).await)
             } else {
                 ask(&self.host, &to, &request).await
             };
@@ -265,6 +268,35 @@ impl<H: NodeHost> Rollout<H> {
             join_all(hosts.iter_mut().filter(next).map(take)).await;
         }
     }
+}
+
+/// Such a file would replace the real value on all hosts.
+fn refuse_hidden_secrets(text: &str, in_force: &str) -> Result<(), ReloadError> {
+    let hidden = redact::hidden_values(text, in_force);
+    if hidden.is_empty() {
+        return Ok(());
+    }
+    Err(refuse(config::render(&hidden, "the file", text, false) + "Nothing was changed"))
+}
+
+/// The warnings about a text that the file in force does not have as often.
+fn new_warnings(mut warnings: Vec<Diagnostic>, in_force: &str) -> impl Iterator<Item = Finding> {
+    for known in config::parse(in_force).map(|(_, known)| known).unwrap_or_default() {
+        let is_same =
+            |one: &Diagnostic| (&one.message, &one.label) == (&known.message, &known.label);
+        if let Some(place) = warnings.iter().position(is_same) {
+            warnings.remove(place);
+        }
+    }
+
+    warnings.into_iter().map(|warning| Finding {
+        about: "file".to_owned(),
+        verdict: Verdict::Warning,
+        text: warning.message,
+        fix: warning.help,
+        line: None,
+        column: None,
+    })
 }
 
 /// The port of that host is open, so advice about firewalls would mislead.

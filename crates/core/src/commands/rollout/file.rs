@@ -7,6 +7,8 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use vipd_formats::config::{self, Config};
 
+use crate::commands::finding::Finding;
+
 /// How many earlier files a host recognises. A host that missed more of them keeps its file, and
 /// reports that.
 const KNOWN: usize = 64;
@@ -158,6 +160,19 @@ pub struct HostFile {
     pub applied: Option<Version>,
     /// Why it could not use the new file.
     pub problems: Vec<String>,
+    /// Its warnings about the new file that it does not have about the one in force.
+    #[serde(default)]
+    pub warnings: Vec<Finding>,
+}
+
+/// What a node has against a file that is about to be applied. Once a file is applied, a host takes it in
+/// spite of these, or the hosts would have different files.
+#[derive(Clone, Debug, Default)]
+pub struct Doubts {
+    /// Why it should not be applied.
+    pub refusals: Vec<String>,
+    /// See [`HostFile::warnings`].
+    pub warnings: Vec<Finding>,
 }
 
 impl HostFile {

@@ -16,7 +16,8 @@ use crate::commands::requests::errors::Unavailable;
 use crate::monitoring::message::{Name, Words};
 use crate::monitoring::status::{Note, Status};
 
-use super::file::{Applied, Contact, Version};
+use super::file::{Applied, Contact, Doubts, Version};
+use super::history::Replaced;
 
 /// What one daemon asks another. The answer is a `Result` with a text as its error.
 #[derive(Debug, Serialize, Deserialize)]
@@ -104,6 +105,9 @@ pub trait NodeHost: Host {
     /// Why this node, number `me` of `config`, could not use that configuration.
     fn obstacles(&self, config: Config, me: usize) -> impl Future<Output = Vec<String>> + Send;
 
+    /// What else it has against that configuration, compared with the one in force.
+    fn doubts(&self, new: Config, me: usize) -> impl Future<Output = Doubts> + Send;
+
     /// When `node` last connected to this run with the cluster's key.
     fn last_connection(&self, node: &str) -> Option<Instant>;
 
@@ -117,8 +121,12 @@ pub trait NodeHost: Host {
         new: &Config,
     ) -> impl Future<Output = Vec<String>> + Send;
 
-    /// Replaces the configuration file.
-    fn store_file(&self, text: &str) -> impl Future<Output = Result<(), String>> + Send;
+    /// Replaces the configuration file. Returns its old text, if that could be read.
+    fn store_file(&self, text: &str)
+    -> impl Future<Output = Result<Option<String>, String>> + Send;
+
+    /// Keeps files that were replaced, the latest first, as far as the disk allows.
+    fn keep(&self, files: Vec<Replaced>) -> impl Future<Output = ()> + Send;
 
     /// Puts the configuration file in force, and returns what changed.
     fn reload(&self) -> impl Future<Output = Result<Vec<String>, String>> + Send;

@@ -16,6 +16,7 @@
 pub mod apply;
 pub mod file;
 pub mod follow;
+pub mod history;
 pub mod host;
 pub mod plan;
 pub mod report;

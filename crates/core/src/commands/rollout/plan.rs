@@ -1,10 +1,12 @@
 //! Whether a file may be applied, and what clients notice.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
-use vipd_formats::config::{self, Attach, Config, Safety};
+use vipd_formats::config::{self, Attach, Config, Lease, Safety, times};
 use vipd_formats::types::Priority;
 
+use crate::commands::finding::Finding;
 use crate::commands::requests::reloading::{check_leaving_borrowers, check_leaving_voters};
 use crate::monitoring::status::{CandidateStatus, DaemonState, GroupStatus, Status, VotingStatus};
 
@@ -39,11 +41,12 @@ impl Plan<'_> {
     /// # Errors
     /// Why the file cannot be applied.
     pub fn report(&self, offered: &Applied) -> Result<ApplyReport, String> {
+        self.check_prefixes()?;
         if self.new.witnesses.len() > self.old.witnesses.len() && !self.new.needs_lease() {
             return Err(format!(
                 "a witness would have no effect, because no group has a lease: two hosts would still \
                  serve while the network between them is cut. Nothing was changed. {FOR_A_LEASE} first, \
-                 and then add the witness to a new copy of the file"
+                 and then add the witness"
             ));
         }
 
@@ -65,7 +68,42 @@ impl Plan<'_> {
         }
         let changes = config::changes(self.old, self.new);
         let changes = changes.iter().map(ToString::to_string).collect();
-        Ok(ApplyReport { base: self.old.file_hash(), changes, costs: self.costs(), hosts })
+        let base = self.old.file_hash();
+        Ok(ApplyReport { base, changes, costs: self.costs(), warnings: self.warnings(), hosts })
+    }
+
+    /// Refuses a prefix that no network has. The holder would look for a large part of the internet on its
+    /// own link, and so answer nobody there.
+    fn check_prefixes(&self) -> Result<(), String> {
+        let shortest = |ip: IpAddr| if ip.is_ipv4() { 8 } else { 32 };
+        let too_wide = |config: &Config| -> BTreeSet<(IpAddr, u8)> {
+            let all = config.groups.iter().flat_map(|group| &group.addresses);
+            all.filter(|a| a.prefix < shortest(a.ip)).map(|a| (a.ip, a.prefix)).collect()
+        };
+
+        match too_wide(self.new).difference(&too_wide(self.old)).next() {
+            None => Ok(()),
+            Some((ip, prefix)) => Err(format!(
+                "{ip}/{prefix} has a prefix shorter than /{}. The holder would take all addresses in it for \
+                 its neighbours, so clients behind a router would get no answer. Nothing was changed. Write \
+                 the prefix length of the hosts' network, which `ip address` shows",
+                shortest(*ip)
+            )),
+        }
+    }
+
+    /// The warnings of all hosts, each once, with the hosts that have it.
+    fn warnings(&self) -> Vec<Finding> {
+        let mut all: Vec<Finding> = Vec::new();
+        for (name, answer) in self.hosts {
+            for warning in answer.iter().flat_map(|file| &file.warnings) {
+                match all.iter_mut().find(|known| known.text == warning.text) {
+                    Some(known) => known.about = format!("{}, {name}", known.about),
+                    None => all.push(Finding { about: name.clone(), ..warning.clone() }),
+                }
+            }
+        }
+        all
     }
 
     fn prospect(&self, (name, answer): &Answer, offered: &Applied) -> FileOfHost {
@@ -351,10 +389,22 @@ pub fn costs(old: &Config, new: &Config) -> Vec<String> {
         }
     }
     costs.extend(missing_lease(old, new));
+    costs.extend(lost_patience(old, new));
     costs.extend(new.groups.iter().filter_map(|group| preemption_by_new_node(old, new, group)));
     costs.extend(new_sessions(old, new));
     costs.extend(new_elastic_ips(old, new));
     costs
+}
+
+/// Says so if a patient cluster gets the short default lease.
+fn lost_patience(old: &Config, new: &Config) -> Option<String> {
+    let term = times::lease_for(old, new).filter(|_| new.lease.term == Lease::default().term)?;
+    (old.longest_patience() >= times::PATIENT).then(|| {
+        format!(
+            "with this lease, a pause of the holder of 0.2 s moves the address and cuts all connections. To \
+             ride out pauses as before, write `lease = \"{term}\"` under [cluster]"
+        )
+    })
 }
 
 /// Says so if a further node does not bring the lease that one would expect.

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use vipd_formats::config::{self, Config};
 
+use crate::commands::finding::Finding;
 use crate::monitoring::status::VotingStatus;
 
 use super::file::{Answer, hash};
@@ -86,6 +87,9 @@ pub struct ApplyReport {
     pub changes: Vec<String>,
     /// What clients notice; empty if they notice nothing.
     pub costs: Vec<String>,
+    /// The warnings that the file in force does not have. Each is about the hosts that it names, or `file`.
+    #[serde(default)]
+    pub warnings: Vec<Finding>,
     /// All hosts of the old and of the new file.
     pub hosts: Vec<FileOfHost>,
 }

@@ -8,6 +8,7 @@ use crate::monitoring::status::Note;
 
 use super::Rollout;
 use super::file::{Applied, HostFile, Verdict, hash, judge};
+use super::history::{Replaced, lost_texts};
 use super::host::{NodeHost, Request};
 use super::report::{FileOfHost, FileState};
 
@@ -18,7 +19,7 @@ impl<H: NodeHost> Rollout<H> {
     /// Let this complete even if that host disconnects.
     pub async fn answer(&self, request: Option<Request>) -> Vec<u8> {
         match request {
-            Some(Request::Look { new }) => encode(&Ok(self.look(new.as_deref()).await)),
+            Some(Request::Look { new }) => encode(&Ok(self.review(new.as_deref()).await)),
             Some(Request::Take { file, overwrite }) => {
                 let file = file.received(self.host.wall_clock());
                 let taken = self.take(&file, overwrite).await;
@@ -40,15 +41,32 @@ impl<H: NodeHost> Rollout<H> {
         self.host.last().await.filter(|last| last.hash == in_force)
     }
 
+    /// Like [`look`](Self::look), with the doubts that count only before a file is applied.
+    pub(super) async fn review(&self, new: Option<&str>) -> HostFile {
+        let mut file = self.look(new).await;
+
+        let config =
+            new.filter(|_| file.problems.is_empty()).and_then(|text| config::parse(text).ok());
+        if let Some((config, _)) = config
+            && let Ok(me) = config.validate_for(self.host.name())
+        {
+            let doubts = self.host.doubts(config, me).await;
+            file.problems = doubts.refusals;
+            file.warnings = doubts.warnings;
+        }
+        file
+    }
+
     /// Which file this node has, and why it could not use the new one.
-    pub(super) async fn look(&self, new: Option<&str>) -> HostFile {
+    async fn look(&self, new: Option<&str>) -> HostFile {
         let on_disk = self.host.read_file().await;
         let problems = match new {
             Some(new) => self.problems(new).await,
             None => Vec::new(),
         };
         let applied = self.host.last().await.map(|last| last.version());
-        HostFile { text: self.host.in_force().text.clone(), on_disk, applied, problems }
+        let text = self.host.in_force().text.clone();
+        HostFile { text, on_disk, applied, problems, warnings: Vec::new() }
     }
 
     async fn problems(&self, text: &str) -> Vec<String> {
@@ -88,9 +106,11 @@ impl<H: NodeHost> Rollout<H> {
             return Err(here.problems.join("; "));
         }
         let (config, _) = config::parse(&file.text).map_err(|_| "the file has mistakes")?;
-        if on_disk != Some(&file.text) {
-            self.host.store_file(&file.text).await?;
-        }
+
+        let is_stored = on_disk == Some(&file.text);
+        let overwritten = if is_stored { None } else { self.host.store_file(&file.text).await? };
+        self.keep(lost_texts(&here.text, overwritten, &file.text), &file.by).await;
+
         if config.validate_for(self.host.name()).is_err() {
             self.host.store_last(file).await;
             // The connection ends with this run, which tells the other host that it has stopped.
@@ -104,6 +124,13 @@ impl<H: NodeHost> Rollout<H> {
         self.host.store_last(file).await;
         self.host.report(Name::FileNotTaken, None);
         Ok(FileState::Takes)
+    }
+
+    async fn keep(&self, texts: Vec<(String, bool)>, by: &str) {
+        let at = self.host.wall_clock();
+        let replaced =
+            |(text, was_in_force)| Replaced { at, by: by.to_owned(), was_in_force, text };
+        self.host.keep(texts.into_iter().map(replaced).collect()).await;
     }
 }
 

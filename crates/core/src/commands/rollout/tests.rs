@@ -97,6 +97,7 @@ fn plan_with_groups(
     let (old, new_config) = (parse(FILE), parse(new));
     let host = |name: &str| {
         let file = HostFile {
+            warnings: Vec::new(),
             text: FILE.to_owned(),
             on_disk: Some(FILE.to_owned()),
             applied: None,

@@ -37,6 +37,8 @@ pub enum Sign {
     NotCheckedYet,
     /// The database whose role the check asks for refuses clients.
     DatabaseRefuses,
+    /// It only redirects the check to HTTPS, so the check tests nothing behind it.
+    Redirected,
 }
 
 impl Sign {

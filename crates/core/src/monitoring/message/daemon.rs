@@ -104,7 +104,7 @@ impl From<Host<'_>> for Words {
                 "this host has no hook for `active`, while every other node has one",
                 WITHOUT_SERVICE,
                 format!(
-                    "Write one with `nodes = [\"{node}\"]`, and run `vipctl apply`. If it needs none, let \
+                    "Write one with `nodes = [\"{node}\"]` with `vipctl edit`. If it needs none, let \
                      that hook run `/bin/true`"
                 ),
             ),

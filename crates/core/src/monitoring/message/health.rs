@@ -18,6 +18,7 @@ pub(crate) enum Check<'a> {
     Changed { check: &'a str, found: &'a str, verdict: Option<bool>, effect: Effect },
     Failing { check: &'a str, found: &'a str, effect: Effect },
     NeverPassed { check: &'a str, found: &'a str },
+    Redirected { check: &'a str, found: &'a str },
     Unknown { check: &'a str, found: &'a str, effect: Effect },
 }
 
@@ -58,7 +59,14 @@ impl From<Check<'_>> for Words {
                 Name::CheckFailing,
                 format!("check {check} fails: {found}"),
                 "It is new and has not passed on any host, so it may be wrong while clients are served",
-                "Correct it in the file and run `vipctl apply`, or repair what it tests",
+                "Correct it with `vipctl edit`, or repair what it tests",
+            )
+            .subject(check),
+            Check::Redirected { check, found } => warn(
+                Name::CheckRedirected,
+                format!("check {check} tests nothing: {found}"),
+                "If the application fails, this host keeps the address, and clients get errors",
+                config::Check::AFTER_REDIRECT,
             )
             .subject(check),
             Check::Unknown { check, found, effect: Effect::Role } => warn(
@@ -266,7 +274,7 @@ fn port_gone(check: &str, found: &str) -> Words {
         format!("{found}, and no other host was found on which check {check} passes"),
         "Clients of that port are refused. The address stays until another host has the port",
         "If that is intended, correct the check's `port` and `test-port`, or the addresses, in the file, \
-         and run `vipctl apply`. Until then, a hang on a backup may go unnoticed",
+         with `vipctl edit`. Until then, a hang on a backup may go unnoticed",
     )
 }
 

@@ -136,6 +136,7 @@ names! {
     CheckPassed = "check-passed": [],
     CheckFailing = "check-failing": [Check, MayNotice, Unable, Local, Later],
     CheckUnknown = "check-unknown": [Check, Unaffected, Able, Local, Later],
+    CheckRedirected = "check-redirected": [Check, Unaffected, Able, Local, Later],
     KeptTogether = "kept-together": [Proxy, Unaffected, Unable, Local, Never],
     Recovering = "recovering": [Proxy, Unaffected, Able, Local, Never],
     KeepsFailing = "keeps-failing": [Proxy, Unaffected, Able, Shared(UNRELIABLE), SoonForHost],

@@ -21,6 +21,7 @@ pub enum Purpose {
     Leased,
     Applied,
     Applying,
+    Replaced,
     Trace,
     Reset,
     Nothing,
@@ -66,6 +67,7 @@ impl Purpose {
             Self::Applying => {
                 "An interrupted `vipctl apply` may not be completed: compare with `vipctl config`"
             }
+            Self::Replaced => "Clients notice nothing, but `vipctl history` may lack some files",
             Self::Trace => "Clients notice nothing, but `vipctl audit` may lack some leases",
             Self::Reset => {
                 "Clients notice nothing, but only the journal may tell why vipd reset this host"

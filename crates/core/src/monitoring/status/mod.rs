@@ -152,7 +152,7 @@ impl Status {
     }
 
     /// When this host has started or last loaded a file.
-    pub(crate) fn changed_at(&self) -> Instant {
+    pub fn changed_at(&self) -> Instant {
         self.reloaded.unwrap_or(self.started)
     }
 

@@ -6,7 +6,7 @@ use crate::health::check::CheckState;
 use crate::health::progress::Sign;
 use crate::health::standing::Standing;
 use crate::monitoring::message::words::{describe_failures, proxy_name};
-use crate::monitoring::message::{Fitness, Words};
+use crate::monitoring::message::{Check, Fitness, Words};
 use crate::monitoring::status::Role;
 use crate::monitoring::status::faults::Trouble;
 use crate::proxy::{ProxySupervisor, State};
@@ -84,7 +84,11 @@ pub(crate) fn sign_words(group: &Group, check: &CheckState) -> Option<Words> {
         Sign::DatabaseRefuses if check.verdict == Some(true) => {
             Some(Fitness::DatabaseRefuses { node: None, found: &check.found }.into())
         }
+        Sign::Redirected if check.verdict == Some(true) => {
+            Some(Check::Redirected { check: &check.name, found: &check.found }.into())
+        }
         Sign::Hung
+        | Sign::Redirected
         | Sign::Waiting
         | Sign::PortGone
         | Sign::ServerUp

@@ -11,6 +11,7 @@ pub(super) fn check(file: &FileKeys, found: &mut Vec<Diagnostic>) {
         what(check, found);
         misplaced(check, found);
         server_role(check, found);
+        script_role(check, found);
         tls(check, found);
         groups(file, check, found);
         names_no_group(file, check, found);
@@ -82,19 +83,39 @@ fn misplaced(check: &CheckKeys, found: &mut Vec<Diagnostic>) {
     }
 }
 
-/// PostgreSQL knows only two roles, and the probe logs in only to ask for the role.
+/// A script with a role has only one use.
+fn script_role(check: &CheckKeys, found: &mut Vec<Diagnostic>) {
+    let has_role = check.kind() == Some("run") && check.role.is_written;
+    if let Some(effect) =
+        check.effect.given().filter(|e| has_role && e.value != EffectKind::Require)
+    {
+        let d = effect
+            .error("a script with a `role` is always required")
+            .label("the address would not follow the role")
+            .help("write \"require\", or remove `role`");
+        found.push(d);
+    }
+}
+
+/// A server knows only two roles, and the probe of PostgreSQL logs in only to ask for the role.
 fn server_role(check: &CheckKeys, found: &mut Vec<Diagnostic>) {
-    if check.kind() != Some("postgresql") {
+    if !matches!(check.kind(), Some("postgresql" | "run")) {
         return;
     }
     if let Some(role) = check.role.given().filter(|r| ServerRole::named(&r.value).is_none()) {
         let d = role
             .error("only Patroni knows this role")
-            .label("PostgreSQL does not report it")
+            .label(if check.run.is_written {
+                "a script cannot have it"
+            } else {
+                "PostgreSQL does not report it"
+            })
             .help("write \"primary\" or \"replica\"");
         found.push(d);
     }
-    if let (Some(file), None) = (check.password_file.given(), check.role.given()) {
+    if let (Some(file), None) = (check.password_file.given(), check.role.given())
+        && check.postgresql.is_written
+    {
         let d = file
             .error("`password-file` needs a `role`")
             .label("without a role, the check does not log in")
@@ -105,10 +126,7 @@ fn server_role(check: &CheckKeys, found: &mut Vec<Diagnostic>) {
 
 /// A node that does not ask its database for its role would serve as a replica.
 fn role_on_every_node(file: &FileKeys, group: &GroupKeys, found: &mut Vec<Diagnostic>) {
-    let required = file
-        .checks
-        .iter()
-        .filter(|c| c.effect.is(&EffectKind::Require) && super::is_about(c, group));
+    let required = file.checks.iter().filter(|c| c.is_required() && super::is_about(c, group));
     let Some(nodes) = required.clone().filter(|c| c.asks_for_role()).find_map(|c| c.nodes.given())
     else {
         return;

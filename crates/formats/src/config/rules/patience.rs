@@ -26,7 +26,7 @@ fn patience(file: &FileKeys, group: &GroupKeys) -> Duration {
     } else if let Some(interval) = group.interval.given() {
         interval.value.saturating_mul(3)
     } else {
-        3 * group.default_interval(safety)
+        3 * group.default_interval(safety, file.written_lease())
     }
 }
 

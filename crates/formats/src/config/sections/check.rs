@@ -13,6 +13,10 @@ use crate::config::{
 /// is at least 350 ms.
 const TIMEOUT: (u32, u32) = (3, 10);
 const TIMEOUTS: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(300)];
+/// An `http` check waits this much longer, because a page may take a second. With the default `fall`, a hang
+/// is then found at most 2 s later.
+const PAGE_TIME: Duration = Duration::from_millis(900);
+const SHORTEST_PAGE_TIMEOUT: Duration = Duration::from_millis(1100);
 /// How much shorter than `interval` the default of `fast-interval` is.
 const FAST: u32 = 5;
 /// Checks do not follow a patience up to that of the default times: such a pause fails only one run.
@@ -73,7 +77,8 @@ table! {
         /// Passes if a web server answers GET over http or https, as `status` and `body` require.
         http: Field<String> =
             key("http", Text(&URL)).probe().example("http://127.0.0.1:7000/health");
-        /// For `http`: the accepted status codes.
+        /// For `http`: the accepted status codes. A redirect to the same path under https tests nothing,
+        /// and gets a warning unless its code is listed here.
         status: List<u16> = key("status", list(&int(100, 599), 1, 32))
             .only_for(&["http"]).otherwise("200 to 399").example("[200]");
         /// For `http`: a text that the first 64 KiB of the answer must contain.
@@ -119,9 +124,10 @@ table! {
             .probe().example(r#"["http://192.168.34.124:8008", "http://192.168.34.136:8008"]"#);
         /// For `patroni`: the required role of a member. "any": its PostgreSQL runs. "alive": its
         /// Patroni runs. For `postgresql`: "primary" or "replica"; the check then logs in and asks
-        /// the server.
+        /// the server. For `run`: the same two; the script must end with 0 if its server has that role,
+        /// with 1 if it has another one, and with any other status if it does not answer.
         role: Field<String> = key("role", Choice(&ROLE_NAMES))
-            .only_for(&["patroni", "postgresql"])
+            .only_for(&["patroni", "postgresql", "run"])
             .otherwise("for `patroni` primary")
             .example("replica");
         /// For `postgresql` with `role`: file with the password of `user`, read each time.
@@ -171,7 +177,8 @@ table! {
         /// it gets a penalty of `weight`, and the node with the lowest penalty is preferred
         /// whatever its priority. With "warn", vipd only warns. A required check of one database
         /// server's role is expected to fail on the other nodes, and defaults to an `interval` of
-        /// 200ms, a `timeout` of 2s, and 1 for `rise` and `fall`.
+        /// 200ms, a `timeout` of 2s, and 1 for `rise` and `fall`. A script with a `role` is always
+        /// required, and keeps the usual times except for a `rise` of 1.
         effect: Field<EffectKind> = key("effect", EffectKind::WORDS)
             .default("disqualify").example("score");
         /// For effect "score": the penalty of the node while the check fails.
@@ -200,7 +207,8 @@ table! {
         /// The time limit of a run. After that the run has failed, and a script is killed with
         /// its process group.
         timeout: Field<Duration> = key("timeout", time(10, HOUR))
-            .otherwise("three tenths of `interval`, from 100ms to 300ms; for `run` 5s")
+            .otherwise("three tenths of `interval`, from 100ms to 300ms; for `http` from 1100ms to \
+                1200ms; for `run` 5s")
             .example("1s");
         /// How many runs in a row must succeed before a failed check passes again.
         rise: Field<u32> = key("rise", int(1, 100)).default("2").example("3");
@@ -271,27 +279,43 @@ impl CheckKeys {
             Some("patroni") => {
                 self.patroni.entries().len() == 1 && !self.role.is("any") && !self.role.is("alive")
             }
-            Some("postgresql") => self.role.is_written,
+            Some("postgresql" | "run") => self.role.is_written,
             _ => false,
         }
     }
 
-    pub(in crate::config) fn build(&mut self) -> Option<Check> {
-        let requires_role = self.asks_for_role() && self.effect.is(&EffectKind::Require);
-        if requires_role {
-            self.interval.or(ROLE_INTERVAL);
+    /// Whether a host serves only while it passes.
+    pub(crate) fn is_required(&self) -> bool {
+        self.effect.is(&EffectKind::Require) || (self.run.is_written && self.role.is_written)
+    }
 
+    fn default_timeout(&self, requires_role: bool) -> Duration {
+        let usual = (self.interval.value() * TIMEOUT.0 / TIMEOUT.1).clamp(TIMEOUTS[0], TIMEOUTS[1]);
+        if self.run.is_written {
+            SCRIPT_TIMEOUT
+        } else if requires_role {
+            ROLE_TIMEOUT
+        } else if self.http.is_written {
+            (usual + PAGE_TIME).max(SHORTEST_PAGE_TIMEOUT)
+        } else {
+            usual
+        }
+    }
+
+    pub(in crate::config) fn build(&mut self) -> Option<Check> {
+        let requires_role = self.asks_for_role() && self.is_required();
+        if requires_role {
+            self.effect.or(EffectKind::Require);
             self.rise.or(1);
+        }
+        // Each run of a script costs a process, and it may take a passing error for another role.
+        if requires_role && !self.run.is_written {
+            self.interval.or(ROLE_INTERVAL);
             self.fall.or(1);
         }
+
         let (name, interval) = (self.name()?, self.interval.value());
-        let timeout = if requires_role {
-            ROLE_TIMEOUT
-        } else if self.run.is_written {
-            SCRIPT_TIMEOUT
-        } else {
-            (interval * TIMEOUT.0 / TIMEOUT.1).clamp(TIMEOUTS[0], TIMEOUTS[1])
-        };
+        let timeout = self.default_timeout(requires_role);
         Some(Check {
             name: self.name.or(name),
             what: self.probe()?,
@@ -378,7 +402,11 @@ impl CheckKeys {
             "interface" => Probe::Interface(self.interface.get()?),
             "neighbour" => Probe::Neighbour(self.neighbour.get()?),
             "ping" => Probe::Ping(self.ping.get()?),
-            "run" => Probe::Run { argv: self.run.values(), user: self.user.get() },
+            "run" => Probe::Run {
+                argv: self.run.values(),
+                user: self.user.get(),
+                role: self.role.get().and_then(|role| ServerRole::named(&role)),
+            },
             _ => return None,
         })
     }
@@ -413,6 +441,10 @@ pub struct Check {
 }
 
 impl Check {
+    /// What to do about an `http` check that only gets a redirect to HTTPS.
+    pub const AFTER_REDIRECT: &str = "Write `https://` in its URL, and add `tls = \"unverified\"` unless the \
+        certificate names that address. If the redirect is all that it should test, list that code in `status`";
+
     /// The check by which a failed agent or lost BGP sessions count against a node. No other check has
     /// its name, because names have no spaces.
     pub(in crate::config) fn of_routed(group: &Group) -> Option<Self> {
@@ -456,10 +488,7 @@ impl Check {
 
     /// The same if the runs go on until one has begun `patience` after the first.
     pub fn hung_after_patience(&self, patience: Duration) -> Duration {
-        let cycle = self.timeout + self.fast_interval;
-        let cycles = patience.as_nanos().div_ceil(cycle.as_nanos().max(1));
-        let waiting = cycle * u32::try_from(cycles).unwrap_or(u32::MAX);
-        self.hung_after().max(self.interval + waiting + self.timeout)
+        self.hung_after().max(self.interval + patience + self.timeout)
     }
 }
 
@@ -562,6 +591,8 @@ pub enum Probe {
         argv: Vec<String>,
         /// The user that runs it.
         user: Option<String>,
+        /// The role of the local database that this status stands for.
+        role: Option<ServerRole>,
     },
 }
 
@@ -732,12 +763,12 @@ impl Postgresql {
     }
 }
 
-/// The role of a PostgreSQL server.
+/// The role of a database server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerRole {
     /// It accepts writes.
     Primary,
-    /// It is in recovery.
+    /// It follows a primary.
     Replica,
 }
 
@@ -781,6 +812,7 @@ impl Config {
         self.role_checks(group).any(|check| {
             matches!(&check.what, Probe::Patroni(http) if http.urls.iter().any(is_of_primary))
                 || matches!(&check.what, Probe::Postgresql(what) if what.role == Some(ServerRole::Primary))
+                || matches!(&check.what, Probe::Run { role: Some(ServerRole::Primary), .. })
         })
     }
 

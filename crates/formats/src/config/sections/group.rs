@@ -55,9 +55,10 @@ table! {
         version: Field<Version> = key("version", int(2, 3)).default("3");
         /// Time between VRRP adverts. Without a lease, a dead holder is replaced after three
         /// intervals. Version 3 takes multiples of 10 ms up to 40.95 s, and version 2 whole
-        /// seconds. For two hosts, `vipctl init` writes "1s".
+        /// seconds.
         interval: Field<Duration> = key("interval", time(10, 255_000))
-            .otherwise(r#""100ms", but "1s" with a lease or in version 2"#).example("100ms");
+            .otherwise("\"1s\"; in version 3 without a lease, a third of a written `lease` and at \
+                least \"100ms\", or \"100ms\" with `routers`").example("100ms");
         /// Priorities for this group only, by node name.
         priorities: Field<Map<Priority>> =
             key("priorities", Kind::Map { name: "node", of: &PRIORITY })
@@ -197,15 +198,19 @@ words!(Safety { "vrrp" => Vrrp, "lease" => Lease, "lease+fence" => LeaseFence })
 words!(Checksum { "auto" => Auto, "rfc9568" => Rfc9568, "pseudo" => Pseudo });
 
 impl GroupKeys {
-    /// The time between adverts if the file gives none.
-    pub(crate) fn default_interval(&self, safety: Safety) -> Duration {
-        if self.version.is(&Version::V2) {
-            Centis::DEFAULT_V2.duration()
-        } else if safety.is_leased() {
-            Centis::LEASED_V3.duration()
-        } else {
-            Centis::DEFAULT_V3.duration()
+    /// The time between adverts if the file gives none. `lease` is the written one: without it, a group
+    /// rides out the same pause as with it, so that a cluster can lose its third host.
+    pub(crate) fn default_interval(&self, safety: Safety, lease: Option<Duration>) -> Duration {
+        if self.version.is(&Version::V2) || safety.is_leased() {
+            return Centis::SECOND.duration();
         }
+        if !self.routers.is_empty() {
+            return Centis::FAST.duration();
+        }
+
+        let third =
+            |lease: Duration| Centis::new(u16::try_from(lease.as_millis() / 30).ok()?.max(1));
+        lease.and_then(third).unwrap_or(Centis::SECOND).max(Centis::FAST).duration()
     }
 
     /// The place that determines the safety: the value of `safety`, or the header if there is none.
@@ -240,6 +245,7 @@ impl GroupKeys {
         nodes: &[NodeKeys],
         priorities: Vec<Priority>,
         safety: Safety,
+        lease: Option<Duration>,
     ) -> Option<Group> {
         let (vrid, version, is_routed) = (self.vrid.value(), self.version.get()?, self.is_routed());
         let addresses = if is_routed {
@@ -247,7 +253,7 @@ impl GroupKeys {
         } else {
             addresses(&self.addresses, self.link_local.get(), vrid)
         };
-        self.interval.or(self.default_interval(safety));
+        self.interval.or(self.default_interval(safety, lease));
         let families: Vec<_> =
             [Family::V4, Family::V6].into_iter().filter(|f| self.has(*f)).collect();
         let unicast = Transport::Unicast { min_hops: self.min_ttl.value() };

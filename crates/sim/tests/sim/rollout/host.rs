@@ -12,7 +12,9 @@ use futures_util::future::{Either, select};
 use futures_util::lock::{Mutex, OwnedMutexGuard};
 use jiff::Timestamp;
 use vipd_core::commands::requests::errors::Unavailable;
+use vipd_core::commands::rollout::file::Doubts;
 use vipd_core::commands::rollout::file::{Applied, Contact};
+use vipd_core::commands::rollout::history::Replaced;
 use vipd_core::commands::rollout::host::{Host, InForce, NodeHost};
 use vipd_core::monitoring::message::{Name, Words};
 use vipd_core::monitoring::status::{Note, Status};
@@ -143,10 +145,16 @@ impl NodeHost for SimHost {
         Vec::new()
     }
 
-    async fn store_file(&self, text: &str) -> Result<(), String> {
+    async fn store_file(&self, text: &str) -> Result<Option<String>, String> {
         let file = (text.to_owned(), self.wall_clock());
-        self.disk(|host| host.file = Some(file)).await;
-        Ok(())
+        Ok(self.disk(|host| host.file.replace(file)).await.map(|(old, _)| old))
+    }
+
+    /// No decision depends on these files.
+    async fn keep(&self, _: Vec<Replaced>) {}
+
+    async fn doubts(&self, _: Config, _: usize) -> Doubts {
+        Doubts::default()
     }
 
     async fn reload(&self) -> Result<Vec<String>, String> {
