@@ -143,6 +143,18 @@ impl Config {
     pub fn text(&self) -> String {
         self.to_string()
     }
+
+    /// Unless a test says otherwise, a group without a lease has the times of `vipctl init --fast`.
+    fn with_interval(&self, group: &Group) -> Group {
+        let has_majority = self.nodes.len() + self.witnesses.len() >= 3;
+        let has_lease = group.safety.map_or(has_majority, |safety| safety != Safety::Vrrp);
+
+        let mut own_keys = group.keys.lines().take_while(|line| !line.starts_with('['));
+        let sets_time = own_keys.any(|line| line.starts_with("interval") || line == "version = 2");
+        let is_fast = group.vrid.is_some() && !has_lease && !sets_time;
+        let fast = is_fast.then_some(Duration::from_millis(100));
+        Group { interval: group.interval.or(fast), ..group.clone() }
+    }
 }
 
 impl Display for Config {
@@ -161,7 +173,7 @@ impl Display for Config {
             write!(f, "\n[[witness]]\n{witness}")?;
         }
         for group in &self.groups {
-            write!(f, "\n{group}")?;
+            write!(f, "\n{}", self.with_interval(group))?;
         }
         f.write_str(&self.tables)
     }

@@ -29,7 +29,7 @@ pub enum Safety {
 pub enum Times {
     /// Without an option.
     Patient,
-    /// With `--fast`. A file that names no time has these, too.
+    /// With `--fast`.
     Fast,
 }
 

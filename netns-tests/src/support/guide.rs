@@ -58,12 +58,16 @@ pub fn block(all: &[(String, String)], info: &str) -> String {
     found.unwrap_or_else(|| panic!("no block {info:?} in {all:?}")).1.clone()
 }
 
-/// Makes the Debian package in `out`, from the programs that were built for the test.
+/// The commit of the last release.
+pub const LAST_RELEASE: &str = "713fa517";
+
+/// Makes the Debian package in `out`, from the programs that were built for the test. The variable
+/// `VIPD_PACKAGE` names another one, to see whether a test fails with it.
 ///
 /// # Panics
 /// If it cannot be made.
 pub fn package(out: &Path) -> PathBuf {
-    pack("deb", out)
+    std::env::var_os("VIPD_PACKAGE").map_or_else(|| pack("deb", out), PathBuf::from)
 }
 
 /// The Debian package of an earlier release. The first call builds it from the git history.

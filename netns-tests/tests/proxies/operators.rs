@@ -5,7 +5,9 @@ use std::time::Duration;
 use netns_tests::three_nodes::VIP;
 use netns_tests::{Result, pause, wait_until};
 
-use super::site::{SECOND, Site, TIMEOUT, request};
+use netns_tests::nspawn::Rootfs;
+
+use super::site::{Plan, SECOND, Site, TIMEOUT, request};
 use crate::common::{status_text, wait_status};
 
 /// Longer than vipd lets a holder be without servers.
@@ -100,7 +102,7 @@ fn wait_running(site: &Site, host: usize, unit: &str) {
 
 #[test]
 fn a_stopped_database_stays_stopped_until_a_cleanup() -> Result {
-    let site = Site::with_options("restore", 2, REDIS, "--proxy redis-server")?;
+    let site = Site::with_options("restore", 2, REDIS, "--proxy redis-server --primary any")?;
     let (holder, backup) = site.settle();
     let assert_stopped = || {
         pause(10 * SECOND);
@@ -127,7 +129,7 @@ fn a_database_that_crashes_is_restarted() -> Result {
     let only_vipd_restarts = "cd /etc/systemd/system; mkdir redis-server.service.d
         printf '[Service]\\nRestart=no\\n' >redis-server.service.d/once.conf; systemctl daemon-reload";
     let setup = format!("{only_vipd_restarts}\n{REDIS}");
-    let site = Site::with_options("crash", 2, &setup, "--proxy redis-server")?;
+    let site = Site::with_options("crash", 2, &setup, "--proxy redis-server --primary any")?;
     let (holder, _) = site.settle();
 
     let pid = || site.machines[holder].sh("systemctl show -P MainPID redis-server");
@@ -208,5 +210,60 @@ fn an_existing_file_still_drains_a_service_that_vipd_does_not_know() -> Result {
 
     fetch_through_standby(&site)?;
     site.machines[0].sh("vipctl events | grep -q 'is finishing'");
+    Ok(())
+}
+
+/// `stop` ends the database without systemd's knowledge.
+fn stop_by_its_own_command(unit: &str, setup: &str, stop: &str) -> Result {
+    let disable = r#"chroot "$root" systemctl disable haproxy mariadb"#;
+    let root =
+        Rootfs::ensure_with("databases-1", "postgresql mariadb-server", disable).expect("a root");
+    let setup =
+        format!("echo 'unit {unit}.service' >>/etc/vipd/allowed; {setup}; systemctl start {unit}");
+    let options = format!("--proxy {unit} --primary any");
+    let site = Site::start(&Plan {
+        options: &options,
+        root: Some(&root),
+        ..Plan::pair("own-stop", &setup)
+    })?;
+    let machine = &site.machines[site.settle().0];
+    let show = |property: &str| machine.sh(&format!("systemctl show -P {property} {unit}"));
+
+    let crashed = show("MainPID");
+    machine.sh(&format!("systemctl kill -s KILL {unit}"));
+    wait_until("a restart", TIMEOUT, || {
+        Ok(show("ActiveState") == "active" && show("MainPID") != crashed)
+    })?;
+    site.settle();
+
+    machine.sh(stop);
+    pause(10 * SECOND);
+    assert_eq!(show("MainPID"), "0");
+    wait_status(machine, "was stopped")
+}
+
+#[test]
+fn postgresql_stays_stopped_after_pg_ctlcluster_and_is_restarted_after_a_crash() -> Result {
+    let setup = "pg_createcluster -o listen_addresses='*' 15 main";
+    stop_by_its_own_command(
+        "postgresql@15-main",
+        setup,
+        "runuser -u postgres -- pg_ctlcluster 15 main stop",
+    )
+}
+
+#[test]
+fn mariadb_stays_stopped_after_its_own_shutdown_and_is_restarted_after_a_crash() -> Result {
+    let setup = "sed -i '/^bind-address/d' /etc/mysql/mariadb.conf.d/50-server.cnf";
+    stop_by_its_own_command("mariadb", setup, "mariadb-admin shutdown")
+}
+
+#[test]
+fn a_proxy_that_ends_cleanly_by_itself_is_restarted() -> Result {
+    let site = Site::with("clean-end", 2, super::site::NGINX, "")?;
+    let (holder, _) = site.settle();
+
+    site.machines[holder].sh("nginx -s quit; sleep 1");
+    wait_running(&site, holder, "nginx");
     Ok(())
 }

@@ -9,8 +9,10 @@ use netns_tests::run::stdout;
 use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes};
 use netns_tests::{Host, Proc, Result, Stamp, pause, wait_until};
 
+use super::site::{Plan, Site};
 use crate::common::SECOND;
 
+const DATABASE_OF_SITE: &str = "192.168.34.20";
 const DATABASE: &str = "192.168.34.10";
 /// The superuser needs no password on the Unix socket, clients do.
 const RULES: &str = "local all all trust\nhost all all 0.0.0.0/0 scram-sha-256\n";
@@ -42,8 +44,12 @@ fn with_sessions(cluster: &ThreeNodes, keys: &str) -> String {
 
 /// A client on `host` that keeps a lock.
 fn client(host: &Host, lock: u32) -> Result<Proc> {
+    client_of(DATABASE, host, lock)
+}
+
+fn client_of(database: &str, host: &Host, lock: u32) -> Result<Proc> {
     let wait = format!("SELECT pg_advisory_lock({lock}), pg_sleep(600)");
-    let argv = ["psql", "-h", DATABASE, "-U", "app", "-d", "postgres", "-Xc", &wait];
+    let argv = ["psql", "-h", database, "-U", "app", "-d", "postgres", "-Xc", &wait];
     host.spawn_with(&format!("psql-{lock}"), &argv, &[("PGPASSWORD", "open sesame")])
 }
 
@@ -144,6 +150,55 @@ fn sessions_of_a_load_balancer_that_cannot_reach_the_database_are_ended() -> Res
     let new = cluster.wait_holder_but(Some(holder), 10 * SECOND)?;
     wait_until("the locks", 20 * SECOND, || Ok(locks(&database)? == ["2"]))
         .inspect_err(|_| eprintln!("{:#?}", events(cluster.vipd(new))))?;
+    Ok(())
+}
+
+/// Three hosts with the package, whose check asks the database through HAProxy. A job on the holder has a
+/// session of its own. Returns whether that survives the `fault`, after which the address moves.
+fn job_survives(label: &str, fault: impl FnOnce(&Site, usize, &Host) -> Result) -> Result<bool> {
+    let setup = format!(
+        "printf 'listen db\\n mode tcp\\n option tcpka\\n bind :5000\\n server pg {DATABASE_OF_SITE}:{PORT} check inter 500ms\\n' \
+         >>/etc/haproxy/haproxy.cfg; systemctl enable --now haproxy
+         echo 'open sesame' | install -m 640 -g vipd /dev/stdin /etc/vipd/password"
+    );
+    let site = Site::start(&Plan { count: 3, is_awaited: false, ..Plan::pair(label, &setup) })?;
+    let database = site.lab.host("pg1", &[&format!("{DATABASE_OF_SITE}/24")])?;
+    let _server = postgresql::start_with(&database, RULES)?;
+    for role in ["app", "vipd"] {
+        sql(&database, &format!("CREATE ROLE {role} LOGIN PASSWORD 'open sesame'"))?;
+    }
+    sql(&database, "GRANT pg_signal_backend, pg_read_all_stats TO vipd")?;
+    site.settle();
+    site.append(&format!(
+        "[[check]]\npostgresql = '127.0.0.1:5000'
+         [sessions]\nservers = ['{DATABASE_OF_SITE}:{PORT}']\npassword-file = '/etc/vipd/password'"
+    ));
+
+    let (holder, _) = site.settle();
+    let _job = client_of(DATABASE_OF_SITE, &site.hosts[holder], 1)?;
+    wait_until("a lock", 10 * SECOND, || Ok(locks(&database)?.len() == 1))?;
+
+    fault(&site, holder, &database)?;
+    wait_until("a move", 60 * SECOND, || Ok(site.holder().is_some_and(|new| new != holder)))?;
+    pause(8 * SECOND);
+    Ok(!locks(&database)?.is_empty())
+}
+
+#[test]
+fn a_host_that_has_only_stopped_its_proxy_keeps_its_other_sessions() -> Result {
+    let stop = |site: &Site, holder: usize, _: &Host| {
+        site.machines[holder].sh("systemctl stop haproxy; sleep 2; systemctl start haproxy");
+        Ok(())
+    };
+    assert!(job_survives("stopped", stop)?);
+    Ok(())
+}
+
+#[test]
+fn a_host_whose_proxy_is_cut_off_from_the_database_loses_its_sessions() -> Result {
+    assert!(!job_survives("proxy-cut", |site, holder, database| site.hosts[holder]
+        .cut_between(database)
+        .map(drop))?);
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, TcpStream};
 use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::time::Duration;
 
 use netns_tests::netns::run_in;
@@ -19,6 +20,42 @@ const PACKAGES: &str =
 const FINISH: &str =
     r#"chroot "$root" systemctl disable haproxy nginx redis-server vsftpd nslcd keepalived"#;
 
+pub(super) const NGINX: &str = "echo 'pid /run/nginx.pid; events {} http { keepalive_timeout 10m; \
+    server { listen 80; return 204; } }' >/etc/nginx/nginx.conf; systemctl enable --now nginx";
+
+/// How a site is set up.
+pub(super) struct Plan<'a> {
+    pub(super) label: &'a str,
+    pub(super) count: usize,
+    /// A script that starts a proxy on each host.
+    pub(super) setup: &'a str,
+    /// The options of `vipctl init`.
+    pub(super) options: &'a str,
+    /// A sed script that changes the file.
+    pub(super) edit: &'a str,
+    /// Another package than that of this build.
+    pub(super) package: Option<&'a Path>,
+    /// Another root file system than the one with the usual proxies.
+    pub(super) root: Option<&'a Rootfs>,
+    /// Whether `vipctl wait` must pass on each host.
+    pub(super) is_awaited: bool,
+}
+
+impl<'a> Plan<'a> {
+    pub(super) fn pair(label: &'a str, setup: &'a str) -> Self {
+        Self {
+            label,
+            count: 2,
+            setup,
+            options: "",
+            edit: "",
+            package: None,
+            root: None,
+            is_awaited: true,
+        }
+    }
+}
+
 pub(super) struct Site {
     pub(super) machines: Vec<Machine>,
     pub(super) hosts: Vec<Host>,
@@ -30,7 +67,7 @@ pub(super) struct Site {
 impl Site {
     /// The script `setup` starts a proxy on each host, and the sed script `edit` changes the file.
     pub(super) fn with(label: &str, count: usize, setup: &str, edit: &str) -> Result<Self> {
-        Self::start(label, count, setup, "", edit)
+        Self::start(&Plan { count, edit, ..Plan::pair(label, setup) })
     }
 
     /// The same with the file that `vipctl init` writes for these options.
@@ -40,16 +77,17 @@ impl Site {
         setup: &str,
         options: &str,
     ) -> Result<Self> {
-        Self::start(label, count, setup, options, "")
+        Self::start(&Plan { count, options, ..Plan::pair(label, setup) })
     }
 
-    fn start(label: &str, count: usize, setup: &str, options: &str, edit: &str) -> Result<Self> {
+    pub(super) fn start(plan: &Plan<'_>) -> Result<Self> {
+        let Plan { label, count, options, edit, .. } = *plan;
         let lab = Lab::new(label)?;
         let client = lab.host("client", &["192.168.34.10/24"])?;
         let watch = Watch::new();
         let mut site = Self { machines: Vec::new(), hosts: Vec::new(), client, watch, lab };
         for _ in 0..count {
-            site.add_host(setup)?;
+            site.boot(plan)?;
         }
 
         let machines = &site.machines;
@@ -63,31 +101,42 @@ impl Site {
                 machine.copy_in(&machines[0].path(file), file, mode).expect("a copy");
             }
         }
-        for command in ["systemctl enable --now vipd", "vipctl wait"] {
-            for machine in machines {
-                machine.sh(command);
-            }
+        for machine in machines {
+            machine.sh("systemctl enable --now vipd");
+        }
+        for machine in machines.iter().filter(|_| plan.is_awaited) {
+            machine.sh("vipctl wait");
         }
         Ok(site)
     }
 
     /// Boots one more host, installs the package, and runs the script `setup` there.
     pub(super) fn add_host(&mut self, setup: &str) -> Result {
+        self.boot(&Plan::pair("", setup))
+    }
+
+    fn boot(&mut self, plan: &Plan<'_>) -> Result {
         let n = self.hosts.len() + 1;
         let host = self.lab.host(&format!("hap{n}"), &[&format!("192.168.34.{}/24", 131 + n)])?;
         self.watch.follow(&host)?;
 
-        let root = Rootfs::ensure_with("proxies-2", PACKAGES, FINISH).expect("a root file system");
+        let usual =
+            || Rootfs::ensure_with("proxies-2", PACKAGES, FINISH).expect("a root file system");
+        let root = plan.root.cloned().unwrap_or_else(usual);
         let netns = format!("/run/netns/{}", host.namespace());
-        let machine = Machine::boot_from(&root, host.name(), Some(&netns)).expect("a host");
-        let package = guide::package(self.lab.dir());
-        machine.copy_in(&package, "/root/vipd.deb", 0o644).expect("the package");
-        machine.sh("dpkg -i /root/vipd.deb");
-        machine.sh(setup);
-
-        self.machines.push(machine);
+        self.machines.push(Machine::boot_from(&root, host.name(), Some(&netns)).expect("a host"));
         self.hosts.push(host);
+
+        let package = plan.package.map_or_else(|| guide::package(self.lab.dir()), Path::to_owned);
+        self.install(n - 1, &package);
+        self.machines[n - 1].sh(plan.setup);
         Ok(())
+    }
+
+    /// Installs, upgrades or rolls back vipd on a host.
+    pub(super) fn install(&self, host: usize, package: &Path) {
+        self.machines[host].copy_in(package, "/root/vipd.deb", 0o644).expect("the package");
+        self.machines[host].sh("dpkg -i /root/vipd.deb");
     }
 
     pub(super) fn holder(&self) -> Option<usize> {

@@ -78,7 +78,7 @@ fn the_holder_joins_again_after_a_reset() -> Result {
     gap("reset of the holder", probe)?;
     assert_ne!(site.holder()?, holder);
     // Only now, because with this check the holder may give up its address before it is killed.
-    site.run(0, &step("check"));
+    site.run(0, &site.edit_command(0, "check"));
 
     let (holder, probe) = (site.holder()?, site.probe()?);
     site.hang(holder);

@@ -61,6 +61,16 @@ impl Site {
         output
     }
 
+    /// A step of the guide that edits the file, with an editor that appends the lines of that step.
+    fn edit_command(&self, n: usize, name: &str) -> String {
+        let lines =
+            block(&all_blocks(&document("docs/guides/containers.md")), &format!("toml {name}"));
+        self.machines[n].write("/etc/vipd/lines", lines.as_bytes(), 0o600).expect("a file");
+
+        let unattended = r#"env EDITOR="sed -i '\$r /etc/vipd/lines'" vipctl edit --yes"#;
+        commands("containers.md", name).replace(" -it", "").replace("vipctl edit", unattended)
+    }
+
     fn run_on_each(&self, commands: &str) {
         side_by_side(0..self.machines.len(), |n| self.run(n, commands));
     }

@@ -70,7 +70,7 @@ impl Installation {
             let token = rest.split_whitespace().next().expect("a token");
             self.run(n, &format!("echo {token} | {join}"));
         }
-        self.run(0, &commands("containers.md", "edit"));
+        self.run(0, &self.site.edit_command(0, "edit"));
         for n in 0..3 {
             self.run(n, "grep web-server /etc/vipd/vipd.toml");
             self.wait_ready(n);

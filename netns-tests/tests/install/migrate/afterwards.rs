@@ -124,7 +124,10 @@ fn the_printed_lines_watch_two_active_instances_and_do_not_prevent_the_way_back(
     let new = pasted(&scene.file(0), &printed);
     assert!(!new.contains("pgrep") && new.matches("graceful = ").count() == 2, "{new}");
     assert!(!scene.apply(&(new + &alerts)).contains("warning"));
-    assert!(!scene.type_block(1, "console finish").contains("new.toml"), "nothing is left to do");
+    assert!(
+        !scene.type_block(1, "console finish").contains("Run `sudo vipctl edit`"),
+        "nothing is left to do"
+    );
     for n in 0..2 {
         scene.type_line(n, "vipctl wait; vipctl doctor; vipctl hook tee");
     }
