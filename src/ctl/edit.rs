@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use vipd_core::commands::rollout::file::hash;
 use vipd_formats::config::times;
 use vipd_formats::wire::peer::name_hash;
+use vipd_linux::process::foreground;
 use vipd_linux::state::durable;
 
 use crate::api::client::Client;
@@ -107,7 +108,7 @@ fn run_editor(path: &Path) -> Result<(), String> {
     let (program, arguments) =
         words.split_first().ok_or_else(|| format!("the editor `{editor}` is no valid command"))?;
 
-    match Command::new(program).args(arguments).arg(path).status() {
+    match foreground::run(Command::new(program).args(arguments).arg(path)) {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(format!("the editor `{program}` has failed ({status})")),
         Err(error) => Err(format!(

@@ -96,6 +96,13 @@ fn hidden(path: &Path, verdict: Verdict) -> Option<Diagnosis> {
     Some(Diagnosis::new("sandbox", verdict, text).fix(fix))
 }
 
+/// The first program in a line of a script that needs rights. The `ping` of a database client needs none.
+fn privileged_program(line: &str) -> Option<&str> {
+    let names = line.split_whitespace().filter_map(|word| word.rsplit("bin/").next());
+    let is_client = |name: &str| name.ends_with("-cli") || name.ends_with("admin");
+    names.take_while(|name| !is_client(name)).find(|name| PRIVILEGED.contains(name))
+}
+
 /// Only reads the program: running a hook, or a script of a file that is not in force, could do harm.
 fn lacks_rights(program: &Program<'_>, verdict: Verdict) -> Option<Diagnosis> {
     let path = fs::canonicalize(program.argv.first()?).ok()?;
@@ -105,13 +112,11 @@ fn lacks_rights(program: &Program<'_>, verdict: Verdict) -> Option<Diagnosis> {
         return Some(program.result(verdict, &text).fix(fix));
     }
     let script = file::read_text(&path, file::STATE).ok().filter(|text| text.starts_with("#!"));
-    let lines =
-        script.iter().flat_map(|text| text.lines()).chain(program.argv.iter().map(String::as_str));
-    let words =
-        lines.filter(|line| !line.trim_start().starts_with('#')).flat_map(str::split_whitespace);
-    let name = words
-        .filter_map(|word| word.rsplit("bin/").next())
-        .find(|name| PRIVILEGED.contains(name))?;
+    let command = program.argv.join(" ");
+    let lines = script.iter().flat_map(|text| text.lines()).chain([command.as_str()]);
+    let name =
+        lines.filter(|line| !line.trim_start().starts_with('#')).find_map(privileged_program)?;
+
     let text = format!("it seems to run `{name}`, which fails in the sandbox, as user {COMMANDS}");
     let fix = "set `user = \"root\"`; for a check, `unit`, `process` or `ping` needs no script";
     Some(program.result(Verdict::Warning, &text).fix(fix))

@@ -130,7 +130,7 @@ fn the_address_of_redis_follows_the_primary_and_a_replica_is_healthy() -> Result
     let setup = format!(
         "{REDIS}\ncat >/etc/vipd/is-primary <<'END'\n{script}\nEND\nchmod 755 /etc/vipd/is-primary
          {{ ! {init} --proxy redis-server; }} 2>&1 | tee /dev/stderr | grep -e --primary; test ! -e /root/tried
-         dpkg -r haproxy nginx; mv /etc/vipd/allowed /root/
+         mv /etc/vipd/allowed /root/
           {{ ! {init}; }} 2>&1 | tee /dev/stderr | grep -e --primary
          mv /root/allowed /etc/vipd/"
     );

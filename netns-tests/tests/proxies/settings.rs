@@ -19,7 +19,7 @@ on = ["alert"]
 
 [[hook]]
 name = "curl"
-run = ["/bin/echo", "https://chat.example/PLANTEDurl"]
+run = ["/bin/echo", "https://chat.example/PLANTEDurl", "PLANTEDurl"]
 on = ["any"]
 
 [[hook]]
@@ -101,6 +101,14 @@ fn no_secret_reaches_another_user_or_a_report() -> Result {
         machine
             .sh("tar -xOf /root/report.tgz --wildcards '*/journal.txt' | grep -q 'reload refused'");
     }
+
+    // The log still has what a hook said that is gone.
+    let machine = &site.machines[holder];
+    machine.sh(&format!(
+        "{}; vipctl report --local /root/later.tgz",
+        edit_with(machine, "sed -i s/PLANTEDurl/OTHER/ $0")
+    ));
+    assert_eq!(machine.sh("tar -xOf /root/later.tgz | grep -a PLANTED || true"), "");
 
     // Members of the groups do not need the file.
     site.settle();
@@ -187,6 +195,12 @@ fn a_user_edits_makes_a_typo_and_goes_back_two_versions() -> Result {
     assert!(printed.contains("somebody else"), "{printed}");
     first.sh(&format!("! {} {}", edit_with(first, "true"), kept_edit(&printed)));
     assert!(file(second).contains("50s"));
+
+    // The file on the disk is broken, and the editor gets a Ctrl-C that it survives.
+    first.sh(&format!("sed -i s/vrid/vird/ {FILE}"));
+    let repair = edit_with(first, "trap : INT; kill -INT $PPID; sed -i s/vird/vrid/ $0");
+    first.sh(&format!("env --default-signal {repair}"));
+    assert_eq!(file(first), file(second));
 
     first.sh("dpkg --purge vipd; test ! -e /etc/vipd; test ! -e /var/lib/vipd");
     Ok(())

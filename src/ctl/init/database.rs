@@ -15,9 +15,9 @@ const ANY: &str = "any";
 /// The check for the value of `--primary`, as the end of a file.
 pub(super) fn role_check(primary: Option<&str>) -> Result<String, Failure> {
     let Some(script) = primary.filter(|script| *script != ANY) else { return Ok(String::new()) };
-    if !Path::new(script).is_absolute() {
+    if !Path::new(script).is_absolute() || !Path::new(script).is_file() {
         return Err(Failure::Usage(format!(
-            "--primary needs the absolute path of a script, or `{ANY}`. Nothing was written"
+            "--primary needs the absolute path of an installed script, or `{ANY}`. Nothing was written"
         )));
     }
 
@@ -42,9 +42,11 @@ pub(super) async fn refuse_blind_file(
 
     let watched = config.groups.iter().find_map(|group| group.proxy.as_ref()?.unit());
     let database = match watched {
-        Some(unit) => has_replicas(unit).then(|| unit.to_owned()),
-        None if args.proxy.is_none() => database_with_clients(address).await,
-        None => None,
+        Some(unit) if has_replicas(unit) => Some(unit.to_owned()),
+        _ if args.proxy.is_some() => None,
+        Some(unit) if Service::named(unit).await.is_running => None,
+        // A proxy that is merely installed does not show what the address is for.
+        Some(_) | None => database_with_clients(address).await,
     };
     let Some(unit) = database else { return Ok(()) };
 

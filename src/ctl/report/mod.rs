@@ -160,13 +160,15 @@ async fn collect(
 ) -> Result<Vec<(String, String)>, Failure> {
     let file = args.config.display().to_string();
     let text = file::read_text(&args.config, file::STATE);
-    let (secrets, shown_file) = match &text {
-        Ok(text) => Secrets::of_file(text),
-        Err(why) => (Secrets::default(), format!("# {file}: {why}\n")),
-    };
+    let shown_file =
+        text.as_deref().map_or_else(|why| format!("# {file}: {why}\n"), secrets::shown_file);
     put(&dir.join("vipd.toml"), &shown_file)?;
 
     let client = Client::new(common.socket());
+    let earlier = client.replaced_files().await.unwrap_or_default();
+    let earlier = earlier.iter().filter_map(|file| file.text.as_deref());
+    let secrets = Secrets::of_files(text.as_deref().into_iter().chain(earlier));
+
     let status = client.status().await;
     let shown = match &status {
         Ok(status) => secrets.hide_in_json(status),

@@ -22,16 +22,21 @@ struct Owner {
 }
 
 impl Secrets {
-    /// Those of a file. Returns them with the file as a report may show it.
-    pub(super) fn of_file(text: &str) -> (Self, String) {
-        let Ok((config, _)) = config::parse(text) else {
-            let why = "# The file has mistakes, so vipd cannot tell where its secrets are. See doctor.txt.\n";
-            return (Self::default(), why.to_owned());
-        };
-
-        let shown = redact::file_for_others(text);
-        let owner = |(name, given): (&str, Vec<String>)| Owner::new(name, &given, &shown);
-        (Self(given_texts(&config).map(owner).collect()), shown)
+    /// Those of these files. The log may still have what an earlier file has made a script say.
+    pub(super) fn of_files<'a>(texts: impl IntoIterator<Item = &'a str>) -> Self {
+        let mut owners = Vec::new();
+        for text in texts {
+            let shown = redact::file_for_others(text);
+            if let Ok((config, _)) = config::parse(text) {
+                let given = given_texts(&config);
+                owners.extend(given.map(|(name, given)| Owner::new(name, &given, &shown)));
+            } else {
+                // Without a name, it owns every message.
+                let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+                owners.push(Owner::new("", &lines.map(str::to_owned).collect::<Vec<_>>(), &shown));
+            }
+        }
+        Self(owners)
     }
 
     /// Cleans a log, or the output of a command. An indented line continues the message above it.
@@ -73,10 +78,19 @@ impl Secrets {
     }
 }
 
+/// The file as a report may show it.
+pub(super) fn shown_file(text: &str) -> String {
+    if config::parse(text).is_err() {
+        return "# The file has mistakes, so vipd cannot tell where its secrets are. See doctor.txt.\n"
+            .to_owned();
+    }
+    redact::file_for_others(text)
+}
+
 impl Owner {
     /// What the report's own copy of the file shows, such as the name of a unit, is no secret.
     fn new(name: &str, given: &[String], shown_file: &str) -> Self {
-        let is_separator = |c: char| c.is_whitespace() || "\"'=:/?&,;".contains(c);
+        let is_separator = |c: char| c.is_whitespace() || "\"'=:/?&,;[]".contains(c);
         let words = given.iter().flat_map(|text| text.split(is_separator));
 
         let all = given.iter().map(String::as_str).chain(words);
@@ -149,7 +163,7 @@ mod tests {
 
     #[test]
     fn output_that_repeats_an_argument_a_path_or_a_body_is_cleaned() {
-        let (secrets, file) = Secrets::of_file(FILE);
+        let (secrets, file) = (Secrets::of_files([FILE]), shown_file(FILE));
         let log = "check cache fails: wrong password hunter2\n\
                    hook chat has failed: 404\n    Cannot POST /hooks/T0KEN with pagerkey\n\
                    Add this line to /etc/vipd/allowed: script root /bin/old hunter2\n\
@@ -167,11 +181,14 @@ mod tests {
     #[test]
     fn messages_about_other_things_stay() {
         let log = "lb is now backup\ncheck run-pgrep fails: haproxy.service has ended\n";
-        assert_eq!(Secrets::of_file(FILE).0.hide_in_text(log), log);
+        assert_eq!(Secrets::of_files([FILE]).hide_in_text(log), log);
     }
 
     #[test]
     fn a_file_with_mistakes_is_left_out() {
-        assert!(!Secrets::of_file("rnu = ['/x', 'hunter2']").1.contains("hunter2"));
+        assert!(!shown_file("rnu = ['/x', 'hunter2']").contains("hunter2"));
+
+        let secrets = Secrets::of_files(["typo = 1\n[[hook]]\nrun = ['/bin/echo', 'hunter2']"]);
+        assert_eq!(secrets.hide_in_text("hook echo says hunter2"), "hook echo says ...");
     }
 }

@@ -98,8 +98,11 @@ fn examine_key(common: &Common) -> Option<Instant> {
 
 /// A start or a reload after the change has already examined the key.
 fn awaits_key(status: &Status, examined_at: Option<Instant>) -> bool {
+    /// The times of files lag behind the clock by up to a tick of the kernel.
+    const TICK: Duration = Duration::from_millis(20);
+
     examined_at.is_some_and(|at| {
-        let changed_at = at.before(file_on_disk::NOTICED_WITHIN);
+        let changed_at = at.before(file_on_disk::NOTICED_WITHIN) + TICK;
         status.now < at && status.changed_at() < changed_at
     })
 }

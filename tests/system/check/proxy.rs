@@ -136,7 +136,7 @@ fn the_http_check_compares_status_and_body() {
             (http(&[good], &[200], Some("is well")), Ok("127.0.0.1:7000 answered 200 OK")),
             (
                 http(&[good], &[], Some("is bad")),
-                Err("127.0.0.1:7000 answered 200 OK, without \"is bad\" in its first 64 KiB"),
+                Err("127.0.0.1:7000 answered 200 OK, without the `body` in its first 64 KiB"),
             ),
             (
                 http(&["http://127.0.0.1:7009/"], &[], None),

@@ -73,8 +73,8 @@ impl Http {
         let answered = format!("{} answered {status}{redirect}", url.authority());
         match (good, found, wanted) {
             (false, ..) => Err(answered),
-            (true, false, Some(body)) => {
-                Err(format!("{answered}, without {body:?} in its first 64 KiB"))
+            (true, false, Some(_)) => {
+                Err(format!("{answered}, without the `body` in its first 64 KiB"))
             }
             (true, ..) => Ok(answered),
         }

@@ -2,6 +2,7 @@
 
 pub(crate) mod accounts;
 pub mod commands;
+pub mod foreground;
 pub(crate) mod pidfd;
 pub mod program;
 pub mod root;

@@ -50,7 +50,11 @@ pub(crate) fn close_settings(dir: &Path) -> io::Result<()> {
         let is_due =
             |about: Metadata| about.is_file() && (is_open(&about) || has_lost_group(&about));
 
-        if entry.metadata().is_ok_and(is_due) && has_settings(&path) {
+        // vipd itself follows a link with one of these names.
+        let is_read = entry.file_name() == "vipd.toml" || entry.file_name() == "allowed";
+        let about = if is_read { fs::metadata(&path) } else { entry.metadata() };
+
+        if about.is_ok_and(is_due) && has_settings(&path) {
             result = result.and(restrict(&path));
         }
     }
@@ -101,6 +105,18 @@ mod tests {
 
             close_settings(&dir).unwrap();
             assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, after, "{name}");
+        }
+
+        for (link, after) in [("other.toml", 0o644), ("vipd.toml", 0o640)] {
+            let checkout = dir.join("checkout").join(link);
+            fs::create_dir_all(dir.join("checkout")).unwrap();
+            fs::write(&checkout, valid).unwrap();
+            fs::set_permissions(&checkout, Permissions::from_mode(0o644)).unwrap();
+            file::remove(&dir.join(link)).unwrap();
+            std::os::unix::fs::symlink(&checkout, dir.join(link)).unwrap();
+
+            close_settings(&dir).unwrap();
+            assert_eq!(fs::metadata(&checkout).unwrap().mode() & 0o777, after, "{link}");
         }
         fs::remove_dir_all(&dir).unwrap();
     }

@@ -68,6 +68,7 @@ impl<H: NodeHost> Rollout<H> {
         let file = self.next_file(asked, (&in_force.config, &new), text, known, &hosts).await?;
         let status = self.status_if_all_that_run_answer(&hosts, &new).await?;
         let plan = Plan {
+            here: self.host.name(),
             old: &in_force.config,
             new: &new,
             hosts: &hosts,
@@ -247,7 +248,7 @@ impl<H: NodeHost> Rollout<H> {
         for state in [FileState::Leaves, FileState::Takes] {
             let take = async |host: &mut FileOfHost| {
                 if host.name == self.host.name() {
-                    *host = self.take(file, overwrite).await;
+                    *host = self.take(file, true).await;
                     return;
                 }
                 let Some(to) = contacts.iter().find(|to| to.node == host.name) else { return };

@@ -19,6 +19,8 @@ const FOR_A_LEASE: &str = "To get a lease, run `vipctl migrate --finish`";
 /// A new file, and what is known before it is applied.
 #[derive(Debug)]
 pub struct Plan<'a> {
+    /// The host that applies the file. What is on its own disk is replaced in any case.
+    pub here: &'a str,
     /// The file in force here.
     pub old: &'a Config,
     /// The new file.
@@ -123,7 +125,7 @@ impl Plan<'_> {
                 (FileState::NoAnswer, vec![step])
             }
             Ok(file) => match judge(file.applied, file.hash_on_disk(), offered) {
-                Verdict::Edited if !self.overwrite => {
+                Verdict::Edited if !self.overwrite && name != self.here => {
                     let text = file.on_disk.as_deref().unwrap_or_default();
                     (FileState::Edited, differences(&offered.text, text))
                 }

@@ -112,6 +112,7 @@ fn plan_with_groups(
     let hosts: Vec<_> = names.into_iter().map(host).collect();
     let offered = applied(1, new_config.file_hash(), &[old.file_hash()]);
     Plan {
+        here: "",
         old: &old,
         new: &new_config,
         hosts: &hosts,
@@ -229,6 +230,7 @@ fn the_plan_does_not_announce_a_preemption_that_is_due_with_the_old_file() {
     for (delay, moves) in [("5m", 0), ("0s", 1)] {
         let (old, new) = (&file("5m"), &file(delay));
         let plan = Plan {
+            here: "",
             old,
             new,
             hosts: &[],

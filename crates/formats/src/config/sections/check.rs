@@ -842,7 +842,13 @@ impl Config {
         if matches!(check.what, Probe::Progress(_)) {
             return longest.unwrap_or_default().max(SHORTEST_HANG);
         }
-        longest.filter(|patience| *patience > BRIEF_PAUSE).unwrap_or_default()
+
+        // The last run of a page waits for a part of that time by itself.
+        let is_page = matches!(check.what, Probe::Http(_));
+        let in_last_run =
+            if is_page { check.timeout.saturating_sub(TIMEOUTS[1]) } else { Duration::ZERO };
+        let patience = longest.filter(|patience| *patience > BRIEF_PAUSE).unwrap_or_default();
+        patience.saturating_sub(in_last_run.min(PAGE_TIME))
     }
 
     /// The checks of the file, and those that come with `attach` and `bgp`.
