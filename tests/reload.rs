@@ -161,7 +161,6 @@ const ROWS: &[Row] = &[
     ("group.proxy.migration-threshold", &[PROXY], "#proxy=>migration-threshold = 2", ""),
     ("group.proxy.failure-expiry", &[PROXY], "#proxy=>failure-expiry = \"5m\"", ""),
     ("group.proxy.restarts", &[PROXY], "#proxy=>restarts = 5", "migration-threshold"),
-    ("group.proxy.restart-window", &[PROXY], "#proxy=>restart-window = \"5m\"", "failure-expiry"),
     ("group.routes", &[], ROUTE, "+ route"),
     ("group.routes.to", &[ROUTE], "10.0.0.0/8=>10.1.0.0/16", "+ route"),
     ("group.routes.via", &[ROUTE], "192.0.2.1\"=>192.0.2.2\"", "+ route"),

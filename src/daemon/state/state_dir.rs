@@ -13,7 +13,9 @@ use vipd_core::monitoring::message::{Purpose, Stored, Unused};
 use vipd_core::monitoring::status::{Condition, Note, Severity};
 use vipd_core::node::event::leased::Leased;
 use vipd_formats::config;
-use vipd_linux::state::stored::{self, Flaw, Found, Shape, StoredFile, copies, directory};
+use vipd_linux::state::stored::{
+    self, Flaw, Found, Shape, StoredFile, conversion, copies, directory,
+};
 use vipd_linux::state::{
     decisions, failures, history, lease_trace, membership, power, reset_reason,
 };
@@ -56,7 +58,7 @@ pub(crate) const NODE_NAME: StoredFile = StoredFile { name: "node", ..REMOVED };
 /// The files of a node.
 pub const NODE: &[(StoredFile, Purpose)] = &[
     (directory::MARKER, Purpose::Format),
-    (directory::CONFIRMED, Purpose::Record),
+    (conversion::CONFIRMED, Purpose::Record),
     (membership::RECORD, Purpose::Record),
     (membership::VOTER, Purpose::Voter),
     (membership::RESERVE, Purpose::Nothing),
@@ -80,7 +82,7 @@ pub const NODE: &[(StoredFile, Purpose)] = &[
 /// The files of a witness, in its directory for one cluster.
 pub const WITNESS: &[(StoredFile, Purpose)] = &[
     (directory::MARKER, Purpose::Format),
-    (directory::CONFIRMED, Purpose::Record),
+    (conversion::CONFIRMED, Purpose::Record),
     (membership::RECORD, Purpose::Record),
     (membership::VOTER, Purpose::Voter),
     (membership::RESERVE, Purpose::Nothing),
@@ -124,8 +126,9 @@ impl StateDir {
             conditions: Mutex::default(),
             events: Mutex::default(),
         };
-        let adopted = [directory::MARKER.name, directory::CONFIRMED.name];
+        let adopted = [directory::MARKER.name, conversion::CONFIRMED.name];
         this.set_aside(|file, purpose| purpose != Purpose::Trace && !adopted.contains(&file.name));
+        conversion::add_power_file(dir, Timestamp::now());
         Arc::new(this)
     }
 

@@ -14,6 +14,7 @@ mod digest;
 pub mod edit;
 mod explain;
 mod form;
+mod former_keys;
 mod graceful;
 mod host;
 mod lease;
@@ -83,11 +84,12 @@ pub fn parse(text: &str) -> Result<(Config, Vec<Diagnostic>), Vec<Diagnostic>> {
     if text.len() > LONGEST {
         return Err(vec![Diagnostic::error(0..0, "the file is longer than 4 MiB")]);
     }
-    let (doc, syntax) = DeTable::parse_recoverable(text);
+    let (written, syntax) = DeTable::parse_recoverable(text);
+    let doc = former_keys::renamed(written.get_ref());
     let mut walk = walk::Walk { text, broken: !syntax.is_empty(), found: Vec::new() };
-    walk.table(&sections::FILE, doc.get_ref(), &(0..0));
+    walk.table(&sections::FILE, &doc, &(0..0));
     let mut found = walk.found;
-    let file = sections::FileKeys::new(0..0, doc.get_ref());
+    let file = sections::FileKeys::new(0..0, &doc);
     if syntax.is_empty() {
         found.extend(rules::check(&file));
     } else {
@@ -98,7 +100,7 @@ pub fn parse(text: &str) -> Result<(Config, Vec<Diagnostic>), Vec<Diagnostic>> {
     let is_valid = found.iter().all(|d| d.severity == Severity::Warning);
     let graceful_keys = file.groups.iter().map(|g| Some(g.graceful.given()?.at.clone())).collect();
     let Some(mut config) = is_valid.then(|| file.build()).flatten() else { return Err(found) };
-    config.hashes = digest::FileHashes::new(doc.get_ref(), &config);
+    config.hashes = digest::FileHashes::new(written.get_ref(), &config);
     found.extend(graceful::warnings(&config, graceful_keys));
     Ok((config, found))
 }

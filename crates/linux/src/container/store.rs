@@ -6,23 +6,19 @@
 
 #![allow(unsafe_code, reason = "fork")]
 
-use std::fs::{self, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::os::unix::net::UnixListener;
 use std::path::Path;
 
 use nix::sys::signal::Signal;
 use nix::unistd::{ForkResult, fork};
 
-use crate::state::{config_file, durable};
+use crate::state::config_file;
+use crate::state::stored::conversion;
 use crate::system::{file, image, rights};
 
 use super::init::{Helper, ending_signals};
 use super::{is_roots, listen_for_daemon, say};
-
-/// The sticky bit and the group's right to write, which 0.2.0 gave to the directory.
-const OPEN_TO_DAEMON: u32 = 0o1020;
 
 /// Starts the process, unless the directory of `config` has another owner than root. The daemon then
 /// tries to replace the file itself. No other thread may exist.
@@ -63,14 +59,7 @@ pub fn prepare_file(config: &Path) -> io::Result<()> {
     let Some(dir) = config.parent().filter(|dir| image::is_inside() && is_roots(dir)) else {
         return Ok(());
     };
-    fs::set_permissions(dir, Permissions::from_mode(fs::metadata(dir)?.mode() & !OPEN_TO_DAEMON))?;
+    conversion::give_to_root(dir, config)?;
     image::share(dir, 0o050)?;
-    let about = fs::symlink_metadata(config)?;
-    if about.is_file() && about.uid() == image::DAEMON {
-        // 0.2.0 gave the file to the daemon. Root may not change an owner here, so it writes a copy.
-        let copy = dir.join(".vipd.copy");
-        durable::replace(&copy, about.mode() & 0o644, &fs::read(config)?)?;
-        fs::rename(copy, config)?;
-    }
     if is_roots(config) { image::share(config, 0o040) } else { Ok(()) }
 }

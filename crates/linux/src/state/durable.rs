@@ -171,3 +171,8 @@ pub fn rewrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     // The error is already known.
     written.inspect_err(|_| drop(file::remove(&new)))
 }
+
+/// Removes a file, if it is there. It is gone from the disk when this returns.
+pub(crate) fn remove(path: &Path) -> io::Result<()> {
+    file::remove(path).and_then(|()| sync_directory(path))
+}

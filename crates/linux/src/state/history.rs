@@ -94,7 +94,7 @@ pub fn past_fencings(dir: &Path) -> Vec<PastFencing> {
 }
 
 /// The events of the last hour that are about a node: its name, their kind, and their age.
-fn of_last_hour(
+pub(super) fn of_last_hour(
     records: &[Record],
     now: Timestamp,
 ) -> impl Iterator<Item = (&str, &Name, Duration)> {
@@ -125,16 +125,6 @@ fn recent(records: &[Record], now: Timestamp) -> Vec<PastFencing> {
     }
     let named = all.into_iter().map(|(node, past)| PastFencing { node: node.to_owned(), ..past });
     named.collect()
-}
-
-/// The nodes that the history in `dir` shows as switched off within the last hour, and nothing since.
-pub fn left_off(dir: &Path, now: Timestamp) -> Vec<String> {
-    let (_, records) = History::open_fencing(dir);
-    let is_own = |kind: &Name| ![Name::FenceTold, Name::FenceHeard].contains(kind);
-    let events = of_last_hour(&records, now).filter(|(_, kind, _)| is_own(kind));
-    let last: BTreeMap<_, _> = events.map(|(node, kind, _)| (node, kind)).collect();
-    let off = last.into_iter().filter(|(_, kind)| **kind == Name::FenceDone);
-    off.map(|(node, _)| node.to_owned()).collect()
 }
 
 /// The last move of each group in these events.
@@ -220,22 +210,6 @@ mod tests {
         assert_eq!(recent(&DONE.map(|kind| event(60, kind)), now), []);
         let early = recent(&DONE.map(|kind| event(-5, kind)), now);
         assert_eq!(early[0].fenced, [Duration::ZERO]);
-    }
-
-    #[test]
-    fn a_node_that_was_fenced_and_not_switched_on_is_found() {
-        let dir = std::env::temp_dir().join(format!("vipd-history-off-{}", std::process::id()));
-        fs::create_dir_all(&dir).unwrap();
-        let (mut history, mut event) = (History::open_fencing(&dir).0, record(1));
-        event.note.about = Some("hap1".to_owned());
-        for (kind, is_off) in
-            [("fence-done", true), ("fence-told", true), ("fence-switched-on", false)]
-        {
-            event.note.kind = kind.into();
-            history.add_all(&[event.clone()]).unwrap();
-            assert_eq!(left_off(&dir, event.wall) == ["hap1"], is_off, "{kind}");
-        }
-        fs::remove_dir_all(&dir).unwrap();
     }
 
     #[test]

@@ -7,10 +7,10 @@ use std::path::Path;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use vipd_core::node::event::NodePower;
-use vipd_formats::wire::peer::power::{PowerGoal, Wanted};
+use vipd_formats::wire::peer::power::Wanted;
 
+use super::durable;
 use super::stored::{self, Shape, StoredFile};
-use super::{durable, history};
 
 /// The file `power`.
 pub const FILE: StoredFile = StoredFile {
@@ -29,13 +29,8 @@ struct Line {
     written: Timestamp,
 }
 
-/// Reads the file in directory `dir`. vipd 0.1.0 wrote none, but its history tells what it left off.
+/// Reads the file in directory `dir`.
 pub fn read(dir: &Path, now: Timestamp) -> Vec<NodePower> {
-    if !FILE.path(dir).exists() {
-        let goal = PowerGoal { number: 1, wanted: Wanted::On };
-        let owed = |node| NodePower { node, goal, broken: Vec::new() };
-        return history::left_off(dir, now).into_iter().map(owed).collect();
-    }
     let current = |Line { mut power, written }| {
         if power.goal.wanted == Wanted::On && now.duration_since(written) > OWED {
             power.goal.wanted = Wanted::AsItIs;
@@ -59,6 +54,7 @@ pub fn write(dir: &Path, now: Timestamp, all: &[NodePower]) -> io::Result<()> {
 mod tests {
     use super::*;
     use vipd_formats::types::DeviceIx;
+    use vipd_formats::wire::peer::power::PowerGoal;
 
     #[test]
     fn a_node_is_owed_its_power_for_an_hour_and_stays_off_for_ever() {

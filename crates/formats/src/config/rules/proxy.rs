@@ -25,7 +25,6 @@ pub(super) fn check(group: &GroupKeys, found: &mut Vec<Diagnostic>) {
         (Some(_), None) | (None, Some(_) | None) => {}
     }
     twice("restarts", proxy.restarts.given(), proxy.migration_threshold.given(), found);
-    twice("restart-window", proxy.restart_window.given(), proxy.failure_expiry.given(), found);
     if let Some(program) = proxy.command.entries().first()
         && !program.value.starts_with('/')
     {
@@ -51,7 +50,7 @@ pub(super) fn check(group: &GroupKeys, found: &mut Vec<Diagnostic>) {
     }
 }
 
-/// Finds a setting that is given under its old and its new name.
+/// Finds a setting that is given under two names.
 fn twice<A, B>(old: &str, says: Option<&At<A>>, new: Option<&At<B>>, found: &mut Vec<Diagnostic>) {
     if let (Some(old_key), Some(new_key)) = (says, new) {
         let d = old_key

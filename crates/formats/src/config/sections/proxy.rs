@@ -38,9 +38,6 @@ table! {
         /// Another way to write `migration-threshold`: how often the proxy is restarted in place.
         restarts: Field<u32> = key("restarts", int(0, 999))
             .otherwise("one less than `migration-threshold`").example("2");
-        /// The older name of `failure-expiry`.
-        restart_window: Field<Duration> = key("restart-window", time(1000, 24 * HOUR))
-            .otherwise("that of `failure-expiry`").example("10m");
     }
 }
 
@@ -57,9 +54,6 @@ impl ProxyKeys {
         }
         if let Some(restarts) = self.restarts.take() {
             self.migration_threshold.or(restarts + 1);
-        }
-        if let Some(window) = self.restart_window.take() {
-            self.failure_expiry.or(window);
         }
         Proxy {
             what,

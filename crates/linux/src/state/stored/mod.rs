@@ -6,6 +6,7 @@
 //! all the state of this: vipd reports them until an operator removes them.
 
 mod content;
+pub mod conversion;
 pub mod copies;
 pub mod directory;
 
