@@ -1,10 +1,11 @@
 #!/bin/sh
 # Makes the Debian package of an earlier release from the git history, and prints its path:
-# old-package.sh COMMIT. The first run takes minutes; the result is kept in target/releases/COMMIT.
+# old-package.sh [COMMIT], by default the last release.
+# The first run takes minutes; the result is kept in target/releases/COMMIT.
 set -eu
 cd "$(dirname "$0")/.."
 
-commit=${1:?usage: old-package.sh COMMIT}
+commit=${1:-$(sed -n 's/^pub const LAST_RELEASE: .*"\(.*\)";$/\1/p' netns-tests/src/support/guide.rs)}
 kept=$PWD/target/releases/$commit
 if [ ! -e "$kept/vipd.deb" ]; then
     # Whoever builds a checkout trusts it already, also root in the checkout of a user.
@@ -24,7 +25,7 @@ if [ ! -e "$kept/vipd.deb" ]; then
         echo "Building the release $commit, which takes some minutes" >&2
         # shellcheck disable=SC2086 # cargo may have options
         (cd "$work" && CARGO_TARGET_DIR=$work/target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 \
-            ${CARGO:-cargo} build --locked --package vipd --bins >&2)
+            ${CARGO:-cargo} build --locked --config scripts/unoptimised.toml --package vipd --bins >&2)
         mv "$work/target/debug/vipd" "$work/target/debug/vipctl" "$kept"
     fi
     # The release packs itself, with its own units and scripts. Compression would only take time.

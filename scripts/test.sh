@@ -14,7 +14,6 @@ SCENES=(cluster:: drain::automatic:: lease::storm::a_holder lease::storm::an_unr
 # If no test of the package vipd is built, cargo gives the macros other settings, and builds the core
 # again. So the smallest one goes with the simulator and the model.
 SAME_BUILD=(--test alloc)
-RELEASES=(8abf4a6 c0ab011 33145fb d4c73ce a3777a1 a75443f)
 
 # Always the whole workspace: a single package has other features, and would be built again.
 cargo_test() {
@@ -73,6 +72,7 @@ part_system() {
 
 part_lab() {
     if [ -z "${TESTS:-}" ]; then
+        scripts/old-package.sh >/dev/null
         scripts/netns.sh usual
         return
     fi
@@ -82,16 +82,14 @@ part_lab() {
 }
 
 part_lab_rest() {
+    scripts/old-package.sh >/dev/null
     scripts/netns.sh rest
 }
 
 part_lab_slow() {
     # The tests would build these beside each other, and run out of time. If a build fails here, the
     # tests that need it repeat it, and report that.
-    local release
-    for release in "${RELEASES[@]}"; do
-        scripts/old-package.sh "$release" >/dev/null
-    done
+    scripts/old-package.sh >/dev/null
     scripts/portable.sh dev
     scripts/arm64.sh target >/dev/null
 

@@ -70,8 +70,7 @@ Exit status:
   78  the configuration is invalid: a restart does not help
 
 Signals:
-  SIGTERM, SIGINT  release the addresses, then exit; during a restart by systemd, SIGTERM acts as
-                   SIGQUIT
+  SIGTERM, SIGINT  release the addresses, then exit
   SIGQUIT          exit and leave the addresses in place; the next vipd continues with them if it
                    starts before they expire; acts as SIGTERM if a proxy is run as a command
   SIGHUP           reload the configuration; an invalid file changes nothing

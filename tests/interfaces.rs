@@ -1,5 +1,5 @@
-//! A program that was written against a release keeps working: every entry of the records in
-//! `interfaces/releases` still holds. `record.rs` explains their format.
+//! A program that was written against the last release keeps working: every entry of
+//! `interfaces/last-release.txt` still holds. `record.rs` explains its format.
 //!
 //! Each module describes one kind of interface of this build, from its definition or by using it.
 
@@ -10,9 +10,7 @@ mod json;
 mod keys;
 mod metrics;
 mod record;
-mod renamed;
 mod routes;
-mod rust_paths;
 mod schemas;
 
 use vipd::api::manual;

@@ -9,6 +9,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Bytes;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
@@ -18,6 +19,10 @@ use vipd_formats::types::Instant;
 use vipd_linux::state::events::{EventQuery, Page, Record};
 use vipd_linux::system::image;
 
+use super::query::{
+    ConnectionsQuery, DrillQuery, EventsQuery, FenceQuery, HookQuery, InviteQuery, MoveQuery,
+    ReloadQuery,
+};
 use super::{
     ApplyReport, ApplyRequest, Connections, DecisionReport, DecisionRequest, ErrorBody, FenceOrder,
     FileOfHost, Health, HookReport, Invitation, LONGEST_WAIT, MoveReport, ReloadReport,
@@ -142,14 +147,13 @@ impl Client {
         want: EventQuery<'_>,
         patience: Duration,
     ) -> Result<Page, ClientError> {
-        let mut query = vec![format!("limit={}", want.limit)];
-        query.extend(want.after.map(|after| format!("after={after}")));
-        query.extend(want.group.map(|group| format!("group={}", percent(group))));
-        if !patience.is_zero() {
-            query.push(format!("wait={}", patience.as_secs()));
-        }
-        let path = format!("/v1/events?{}", query.join("&"));
-        self.ask(Method::GET, &path, patience + LIMIT).await
+        let query = EventsQuery {
+            after: want.after,
+            limit: Some(want.limit),
+            wait: u32::try_from(patience.as_secs()).ok().filter(|_| !patience.is_zero()),
+            group: want.group.map(str::to_owned),
+        };
+        self.ask(Method::GET, &with_query("/v1/events", &query), patience + LIMIT).await
     }
 
     /// Reloads the configuration. `force` applies it even if another node may then serve the same
@@ -158,53 +162,22 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; an invalid file is an `Answer`.
     pub async fn reload(&self, force: bool) -> Result<ReloadReport, ClientError> {
-        self.ask(Method::POST, &format!("/v1/reload?force={force}"), LIMIT).await
+        self.ask(Method::POST, &with_query("/v1/reload", &ReloadQuery { force }), LIMIT).await
     }
 
-    /// Moves a group to a node.
+    /// Moves a group to a node. Its connections get `graceful` seconds to finish on the old host, or as
+    /// many as the file says.
     ///
     /// # Errors
     /// See [`ClientError`]; an impossible move is an `Answer`.
-    pub async fn hand_over(&self, group: &str, node: &str) -> Result<MoveReport, ClientError> {
-        let path = format!("/v1/move?group={}&node={}", percent(group), percent(node));
-        self.ask(Method::POST, &path, MOVE_LIMIT).await
-    }
-
-    /// The same, but the connections have so many seconds to finish on the old host.
-    ///
-    /// # Errors
-    /// See [`ClientError`]; an `Answer` if the group cannot move in that way.
-    pub async fn hand_over_gracefully(
+    pub async fn hand_over(
         &self,
         group: &str,
         node: &str,
-        seconds: u32,
+        graceful: Option<u32>,
     ) -> Result<MoveReport, ClientError> {
-        self.ask_gracefully(
-            &format!("/v1/move?group={}&node={}", percent(group), percent(node)),
-            seconds,
-        )
-        .await
-    }
-
-    async fn ask_gracefully<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        seconds: u32,
-    ) -> Result<T, ClientError> {
-        let mut answer =
-            self.ask(Method::POST, &format!("{path}&graceful={seconds}"), MOVE_LIMIT).await;
-        if let Err(ClientError::Answer {
-            status: StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND,
-            body,
-        }) = &mut answer
-        {
-            body.detail =
-                "this host runs an older release of vipd, without --graceful. Nothing has \
-                           moved. Upgrade and restart vipd on every host first"
-                    .into();
-        }
-        answer
+        let query = MoveQuery { group: group.to_owned(), node: node.to_owned(), graceful };
+        self.ask(Method::POST, &with_query("/v1/move", &query), MOVE_LIMIT).await
     }
 
     /// Tells vipd that its host shuts down.
@@ -220,7 +193,12 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; an `Answer` if no other node could take over.
     pub async fn drill(&self, group: &str) -> Result<String, ClientError> {
-        self.ask(Method::POST, &format!("/v1/drill?group={}", percent(group)), LIMIT).await
+        self.ask(
+            Method::POST,
+            &with_query("/v1/drill", &DrillQuery { group: group.to_owned() }),
+            LIMIT,
+        )
+        .await
     }
 
     /// Counts the connections to a group, and those of them that existed at `before`, the time of
@@ -233,8 +211,8 @@ impl Client {
         group: &str,
         before: Option<Instant>,
     ) -> Result<Connections, ClientError> {
-        let before = before.map_or_else(String::new, |at| format!("&before={}", at.nanos()));
-        let path = format!("/v1/connections?group={}{before}", percent(group));
+        let path =
+            with_query("/v1/connections", &ConnectionsQuery { group: group.to_owned(), before });
         self.ask(Method::GET, &path, LIMIT).await
     }
 
@@ -243,12 +221,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; an impossible order is an `Answer`.
     pub async fn fence(&self, node: &str, order: FenceOrder) -> Result<(), ClientError> {
-        let order = match order {
-            FenceOrder::Off => "off",
-            FenceOrder::Confirm => "confirm",
-            FenceOrder::Overrule => "overrule",
-        };
-        let path = format!("/v1/fence?node={}&order={order}", percent(node));
+        let path = with_query("/v1/fence", &FenceQuery { node: node.to_owned(), order });
         self.ask(Method::POST, &path, LIMIT + STATUS_LIMIT).await
     }
 
@@ -257,22 +230,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; an impossible decision is an `Answer`.
     pub async fn decide(&self, asked: &DecisionRequest) -> Result<DecisionReport, ClientError> {
-        let DecisionRequest { topic, on, node, group, for_ms, why, by, force, graceful } = asked;
-        let mut query = format!("topic={}&on={on}&force={force}", topic.name());
-        for (key, value) in [("node", node), ("group", group), ("why", why), ("by", by)] {
-            query.extend(value.iter().map(|value| format!("&{key}={}", percent(value))));
-        }
-        query.extend(for_ms.map(|ms| format!("&for-ms={ms}")));
-        if let Some(seconds) = graceful {
-            return self.ask_gracefully(&format!("/v1/decisions?{query}"), *seconds).await;
-        }
-        match self.ask(Method::POST, &format!("/v1/decisions?{query}"), MOVE_LIMIT).await {
-            // The first release has only the earlier name of the route.
-            Err(ClientError::Answer { status: StatusCode::NOT_FOUND, .. }) => {
-                self.ask(Method::POST, &format!("/v1/will?{query}"), LIMIT).await
-            }
-            answer => answer,
-        }
+        self.ask(Method::POST, &with_query("/v1/decisions", asked), MOVE_LIMIT).await
     }
 
     /// All events about fencing, oldest first.
@@ -293,9 +251,12 @@ impl Client {
         group: Option<&str>,
         state: &str,
     ) -> Result<HookReport, ClientError> {
-        let group = group.map_or_else(String::new, |g| format!("&group={}", percent(g)));
-        let path = format!("/v1/hook?name={}&state={}{group}", percent(name), percent(state));
-        self.ask(Method::POST, &path, LONGEST_WAIT + LIMIT).await
+        let query = HookQuery {
+            name: name.to_owned(),
+            group: group.map(str::to_owned),
+            state: state.to_owned(),
+        };
+        self.ask(Method::POST, &with_query("/v1/hook", &query), LONGEST_WAIT + LIMIT).await
     }
 
     /// Which host has which configuration file.
@@ -323,10 +284,7 @@ impl Client {
         asked: &ApplyRequest,
         file: &str,
     ) -> Result<ApplyReport, ClientError> {
-        let ApplyRequest { dry_run, overwrite, base, by } = asked;
-        let base = base.map_or_else(String::new, |base| format!("&base={base}"));
-        let by = by.as_deref().map_or_else(String::new, |by| format!("&by={}", percent(by)));
-        let path = format!("/v1/apply?dry-run={dry_run}&overwrite={overwrite}{base}{by}");
+        let path = with_query("/v1/apply", asked);
         self.send(Method::POST, &path, file.to_owned().into(), HOSTS_LIMIT).await
     }
 
@@ -335,20 +293,18 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; an impossible change is an `Answer`.
     pub async fn invite(&self, edit: &Edit, by: Option<&str>) -> Result<Invitation, ClientError> {
-        let (address, old, keys) = match edit {
-            Edit::Add { address, keys, .. } => (address.to_string(), None, keys.as_str()),
-            Edit::Replace { old, address, keys, .. } => {
-                (address.to_string(), Some(old.as_str()), keys.as_str())
+        let by = by.map(str::to_owned);
+        let query = match edit.clone() {
+            Edit::Add { name, address, keys } => {
+                Some(InviteQuery { name, address, replaces: None, keys, by })
             }
-            Edit::Remove { .. } => (String::new(), None, ""),
+            Edit::Replace { old, name, address, keys } => {
+                Some(InviteQuery { name, address, replaces: Some(old), keys, by })
+            }
+            // The server says what is missing.
+            Edit::Remove { .. } => None,
         };
-        let keys = Some(keys).filter(|keys| !keys.is_empty());
-        let mut path =
-            format!("/v1/invite?name={}&address={}", percent(edit.name()), percent(&address));
-        for (key, value) in [("replaces", old), ("keys", keys), ("by", by)] {
-            path.extend(value.map(|value| format!("&{key}={}", percent(value))));
-        }
-        self.ask(Method::POST, &path, LIMIT).await
+        self.ask(Method::POST, &with_query("/v1/invite", &query), LIMIT).await
     }
 
     async fn ask<T: DeserializeOwned>(
@@ -439,14 +395,7 @@ fn access_hint(path: &Path) -> String {
     }
 }
 
-/// Percent-encodes everything that could have a meaning in a query.
-fn percent(text: &str) -> String {
-    text.bytes()
-        .map(|b| match b {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' => {
-                char::from(b).to_string()
-            }
-            _ => format!("%{b:02X}"),
-        })
-        .collect()
+fn with_query(path: &str, query: &impl Serialize) -> String {
+    let query = serde_urlencoded::to_string(query).expect("a query has only plain values");
+    format!("{path}?{query}")
 }

@@ -11,14 +11,12 @@ const CONCEPTS: &str = include_str!("../../docs/guides/concepts.md");
 /// written as in the status: `NO ANSWER`.
 pub fn section(name: &str) -> Option<String> {
     let name = name.to_lowercase().replace(' ', "-");
-    // The name of this state in vipd 0.1.0.
-    let name = if name == "not-ready-yet" { "not-ready" } else { &name };
     let is_name = name.chars().all(|c| c.is_ascii_lowercase() || c == '-') && !name.is_empty();
     if !is_name {
         return None;
     }
 
-    let text = condition(name).or_else(|| term(name))?;
+    let text = condition(&name).or_else(|| term(&name))?;
     Some(format!("{name}\n\n{text}\n"))
 }
 

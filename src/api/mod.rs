@@ -7,6 +7,7 @@ pub mod connections;
 pub mod draining;
 pub mod manual;
 pub mod output;
+mod query;
 mod route;
 pub mod server;
 pub mod view;
@@ -201,7 +202,7 @@ pub struct ErrorBody {
 pub struct Health {
     /// The daemon's version.
     pub version: String,
-    /// The commit from which it was built, as a short hash, or `unknown`. Version 0.1.0 names none.
+    /// The commit from which it was built, as a short hash, or `unknown`.
     #[serde(default)]
     pub commit: Option<String>,
 }

@@ -135,10 +135,6 @@ pub struct Event {
     pub time: Timestamp,
     /// The same in nanoseconds since that host's boot, on a clock that is never adjusted.
     pub boot_ns: u64,
-    /// The same as `time`, under its name in `GET /v1/events`.
-    pub wall: Timestamp,
-    /// The same as `boot-ns`, under its name in `GET /v1/events`.
-    pub at: u64,
     /// The host that reported it.
     pub node: String,
     /// How serious it is.
@@ -194,8 +190,6 @@ impl From<&Record> for Event {
             id: *id,
             time: *wall,
             boot_ns: note.at.nanos(),
-            wall: *wall,
-            at: note.at.nanos(),
             node: node.clone(),
             severity: note.severity.into(),
             group: note.group.clone(),

@@ -1,6 +1,5 @@
 //! The requests of the API and their handlers.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,15 +11,18 @@ use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tokio::sync::{Semaphore, watch};
 use vipd_core::commands::requests::decisions::decision_order;
 use vipd_core::node::event::decisions::Topic;
 use vipd_formats::config::edit::Edit;
-use vipd_formats::types::Instant;
 use vipd_linux::state::events::{CAPACITY, EventQuery};
 
 use super::access::Caller;
+use super::query::{
+    ConnectionsQuery, DrillQuery, EventsQuery, FenceQuery, HookQuery, InviteQuery, MoveQuery,
+    ReloadQuery,
+};
 use super::{
     ApplyReport, ApplyRequest, Backend, Connections, DecisionReport, DecisionRequest, Departure,
     ErrorBody, FenceOrder, Health, HookReport, Invitation, LONGEST_WAIT, MoveReport, ReloadError,
@@ -66,8 +68,6 @@ pub(super) fn router<B: Backend>(shared: Shared<B>) -> Router {
         .route("/v1/drill", post(drill::<B>))
         .route("/v1/connections", get(connections::<B>))
         .route("/v1/decisions", post(decide::<B>))
-        // The earlier name of /v1/decisions.
-        .route("/v1/will", post(decide::<B>))
         .route("/v1/fence", post(fence::<B>))
         .route("/v1/fence/history", get(fence_history::<B>))
         .route("/v1/hook", post(hook::<B>))
@@ -165,13 +165,6 @@ async fn health<B: Backend>(State(shared): State<Shared<B>>) -> Result<Json<Heal
     }))
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ReloadQuery {
-    #[serde(default)]
-    force: bool,
-}
-
 /// Logs who asked for a change.
 fn log_request(caller: &Caller, what: &str) {
     let (Caller { uid, pid, .. }, what) = (caller, what.escape_debug());
@@ -193,15 +186,6 @@ async fn reload<B: Backend>(
     Ok(Json(reload.await.unwrap_or(Err(Unavailable::Stopping.into()))?))
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct MoveQuery {
-    group: String,
-    node: String,
-    /// Seconds.
-    graceful: Option<u32>,
-}
-
 async fn hand_over<B: Backend>(
     State(shared): State<Shared<B>>,
     Extension(caller): Extension<Caller>,
@@ -212,12 +196,6 @@ async fn hand_over<B: Backend>(
     let departure = Departure::Move { group: group.clone(), to: node.clone() };
     shared.backend.prepare_drains(departure, graceful).await?;
     Ok(Json(shared.backend.hand_over(group, node).await?))
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct DrillQuery {
-    group: String,
 }
 
 async fn drill<B: Backend>(
@@ -276,26 +254,12 @@ async fn decide<B: Backend>(
     Ok(Json(shared.backend.decide(wanted).await?))
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ConnectionsQuery {
-    group: String,
-    before: Option<Instant>,
-}
-
 async fn connections<B: Backend>(
     State(shared): State<Shared<B>>,
     query: Result<Query<ConnectionsQuery>, QueryRejection>,
 ) -> Result<Json<Connections>, Problem> {
     let Query(ConnectionsQuery { group, before }) = query?;
     Ok(Json(shared.backend.connections(group, before).await?))
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct FenceQuery {
-    node: String,
-    order: FenceOrder,
 }
 
 async fn fence<B: Backend>(
@@ -317,14 +281,6 @@ async fn fence_history<B: Backend>(State(shared): State<Shared<B>>) -> Result<Re
     answer(&shared, async |backend| Ok(backend.fence_history())).await
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct HookQuery {
-    name: String,
-    group: Option<String>,
-    state: String,
-}
-
 async fn hook<B: Backend>(
     State(shared): State<Shared<B>>,
     Extension(caller): Extension<Caller>,
@@ -333,17 +289,6 @@ async fn hook<B: Backend>(
     let Query(HookQuery { name, group, state }) = query?;
     log_request(&caller, &format!("test the hook {name}"));
     Ok(Json(shared.backend.hook(name, group, state).await?))
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct InviteQuery {
-    name: String,
-    address: IpAddr,
-    replaces: Option<String>,
-    #[serde(default)]
-    keys: String,
-    by: Option<String>,
 }
 
 async fn invite<B: Backend>(
@@ -384,16 +329,6 @@ async fn apply<B: Backend>(
     // In its own task, so that every host gets the file even if the client disconnects.
     let apply = tokio::spawn(async move { shared.backend.apply(asked, file).await });
     Ok(Json(apply.await.unwrap_or(Err(Unavailable::Stopping.into()))?))
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct EventsQuery {
-    after: Option<u64>,
-    limit: Option<usize>,
-    /// Seconds.
-    wait: Option<u32>,
-    group: Option<String>,
 }
 
 async fn events<B: Backend>(

@@ -48,10 +48,7 @@ pub(super) async fn hand_over(
     })
     .await?;
     let began = clock::now();
-    let report = match graceful {
-        Some(seconds) => client.hand_over_gracefully(group, node, seconds).await?,
-        None => client.hand_over(group, node).await?,
-    };
+    let report = client.hand_over(group, node, graceful).await?;
     let handover = Handover::new(&report, Timestamp::now());
 
     // The group has moved, whether or not the status can be read.

@@ -58,7 +58,6 @@ pub(super) fn remember(
     welcome: &Welcome,
     secrets: &[Zeroizing<Vec<u8>>],
 ) -> Result<(), Failure> {
-    // A release before 0.5.0 allows no further attempt.
     let Some(next_token) = welcome.next_token.clone() else { return Ok(()) };
     let attempt = Attempt {
         entered: entered.to_string(),

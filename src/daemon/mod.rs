@@ -26,7 +26,7 @@ use vipd_linux::container;
 use vipd_linux::process::commands;
 use vipd_linux::proxy::unit::root_helper;
 use vipd_linux::state::{config_file, key_copies};
-use vipd_linux::system::{hang, image, log, rights, systemd_job};
+use vipd_linux::system::{hang, image, log, rights};
 
 use crate::cli::{self, exit};
 
@@ -268,7 +268,7 @@ fn read<T, E: std::fmt::Display>(
         Ok(loaded) => Ok((loaded, (runtime, signals))),
         Err(startup::Refused { code, why, is_stop }) => {
             if is_stop {
-                stop_before_start(args, &runtime);
+                stop_before_start(args);
             }
             Err(fail(code, &why))
         }
@@ -276,8 +276,8 @@ fn read<T, E: std::fmt::Display>(
 }
 
 /// vipd is stopped before it could start: removes what the previous run left for it.
-fn stop_before_start(args: &cli::Vipd, runtime: &Runtime) {
-    if !args.witness && !runtime.block_on(systemd_job::is_restart()) {
+fn stop_before_start(args: &cli::Vipd) {
+    if !args.witness {
         clean_up(args);
     }
 }
@@ -304,7 +304,7 @@ fn run_logged(
             tracing::error!("cannot start: {error}");
             let request = runtime.block_on(startup::slow_down(spare_signals));
             if let Some(SignalRequest::Stop(_)) = request {
-                stop_before_start(args, &runtime);
+                stop_before_start(args);
                 // After a failure, the retry timer would undo the stop.
                 exit::OK
             } else {

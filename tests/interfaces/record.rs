@@ -1,6 +1,6 @@
-//! Compares this build with the records of the releases.
+//! Compares this build with the record of the last release.
 //!
-//! A record has one entry on each line. An entry begins with its kind, and has one of these forms:
+//! The record has one entry on each line. An entry begins with its kind, and has one of these forms:
 //!
 //! | entry | holds if this build |
 //! |---|---|
@@ -8,9 +8,8 @@
 //! | `THING is A, B`, `THING needs A, B` | has the thing, with nothing but A or B |
 //! | `THING has A, B`, `THING takes A, B` | has the thing, with A and B, and perhaps more |
 //!
-//! So an input may accept more than it did, and an output may promise more. A record lists only
-//! what the earlier ones lack. `VIPD_BLESS` adds new entries to the record of this version; it never
-//! changes or removes one.
+//! So an input may accept more than it did, and an output may promise more. With `VIPD_RECORD`, the
+//! interfaces of this build become the record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -73,71 +72,52 @@ fn broken(released: &str, today: &BTreeMap<&str, Vec<&str>>) -> Option<String> {
     (!holds).then(|| format!("now {}", now.join(", ")))
 }
 
-fn dir() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interfaces/releases")
+const HEADING: &str = "# The interfaces of the last release. record.rs explains the format.\n\n";
+
+fn path() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interfaces/last-release.txt")
 }
 
-fn is_entry(line: &str) -> bool {
-    !line.is_empty() && !line.starts_with('#')
-}
-
-/// All recorded entries, each with the name of its file.
-fn recorded() -> Vec<(String, String)> {
-    let mut all = Vec::new();
-    for file in fs::read_dir(dir()).unwrap().map(Result::unwrap) {
-        let (name, text) = (file.file_name(), fs::read_to_string(file.path()).unwrap());
-        let entries = text.lines().filter(|line| is_entry(line));
-        all.extend(entries.map(|entry| (name.display().to_string(), entry.to_owned())));
-    }
-    all
-}
-
-/// Adds entries to the text of a record.
-fn extended<'a>(record: &'a str, new: impl Iterator<Item = &'a str>) -> String {
-    let (entries, comments): (Vec<_>, Vec<_>) = record.lines().partition(|line| is_entry(line));
-    let entries: BTreeSet<_> = entries.into_iter().chain(new).collect();
-    comments.into_iter().chain(entries).flat_map(|line| [line, "\n"]).collect()
+fn recorded() -> Vec<String> {
+    let text = fs::read_to_string(path()).unwrap();
+    text.strip_prefix(HEADING).unwrap().lines().map(str::to_owned).collect()
 }
 
 /// Tests run at the same time, and may all write the same record.
-static FILES: Mutex<()> = Mutex::new(());
+static FILE: Mutex<()> = Mutex::new(());
 
 /// Fails unless every recorded entry of these kinds holds. `today` are the entries of this build.
 pub(super) fn hold(kinds: &[&str], today: impl IntoIterator<Item = String>) {
     let entries: BTreeSet<String> = today.into_iter().collect();
     let today: BTreeMap<_, _> = entries.iter().map(|entry| split(entry)).collect();
     assert_eq!(today.len(), entries.len(), "two entries have the same subject: {entries:#?}");
-    let _files = FILES.lock().unwrap_or_else(PoisonError::into_inner);
-    let mut released = recorded();
-    released.retain(|(_, entry)| kinds.contains(&kind(entry)));
+
+    let _file = FILE.lock().unwrap_or_else(PoisonError::into_inner);
+    let (released, others): (Vec<_>, Vec<_>) =
+        recorded().into_iter().partition(|entry| kinds.contains(&kind(entry)));
     let breaks: Vec<_> = released
         .iter()
-        .filter_map(|(file, entry)| Some(format!("{file}: {entry}: {}", broken(entry, &today)?)))
+        .filter_map(|entry| Some(format!("{entry}: {}", broken(entry, &today)?)))
         .collect();
     assert!(
         breaks.is_empty(),
-        "this build breaks programs that were written against a release. Keep the old interface \
-         beside the new one:\n{}",
+        "this build breaks programs that follow the manual of the last release. If users gain by that, \
+         write the upgrade step into the changelog, and delete these entries:\n{}",
         breaks.join("\n")
     );
-    if std::env::var_os("VIPD_BLESS").is_some() {
-        let version = env!("CARGO_PKG_VERSION");
-        let path = dir().join(format!("{version}.txt"));
-        let record = if path.exists() {
-            fs::read_to_string(&path).unwrap()
-        } else {
-            format!("# What vipd {version} adds. ../record.rs explains the format.\n\n")
-        };
-        let new = entries.iter().filter(|entry| released.iter().all(|(_, old)| old != *entry));
-        fs::write(&path, extended(&record, new.map(String::as_str))).unwrap();
+
+    if std::env::var_os("VIPD_RECORD").is_some() {
+        let all: BTreeSet<_> =
+            others.iter().chain(&entries).map(|entry| format!("{entry}\n")).collect();
+        fs::write(path(), HEADING.to_owned() + &all.into_iter().collect::<String>()).unwrap();
     }
 }
 
 #[test]
-fn the_records_have_entries_of_every_kind_and_of_no_other() {
-    let _files = FILES.lock().unwrap_or_else(PoisonError::into_inner);
+fn the_record_has_entries_of_every_kind_and_of_no_other() {
+    let _file = FILE.lock().unwrap_or_else(PoisonError::into_inner);
     let recorded = recorded();
-    let kinds: BTreeSet<_> = recorded.iter().map(|(_, entry)| kind(entry)).collect();
+    let kinds: BTreeSet<_> = recorded.iter().map(|entry| kind(entry)).collect();
     assert_eq!(kinds, KINDS.into());
 }
 
@@ -162,10 +142,4 @@ fn additions_hold_and_losses_do_not() {
     for (released, today, holds) in rows {
         assert_eq!(broken(released, &[split(today)].into()).is_none(), holds, "{released}/{today}");
     }
-}
-
-#[test]
-fn a_record_only_grows() {
-    let record = extended("# Title\n\nname b\nname c\n", ["name a", "name c"].into_iter());
-    assert_eq!(record, "# Title\n\nname a\nname b\nname c\n");
 }

@@ -33,7 +33,6 @@ const API: &[(&str, &str)] = &[
     ("POST /v1/move?group=postgres&node=hap2", "api.move"),
     ("POST /v1/move?group=postgres&node=hap2&graceful=60", "api.move"),
     ("POST /v1/decisions?topic=standby&on=true&graceful=60", "api.decision"),
-    ("POST /v1/will?topic=standby&on=true&graceful=60", "api.decision"),
     ("POST /v1/shutdown", "api.shutdown"),
     ("POST /v1/drill?group=postgres", "api.drill"),
     ("POST /v1/decisions?topic=standby&on=true", "api.decision"),
@@ -41,11 +40,6 @@ const API: &[(&str, &str)] = &[
     ("POST /v1/decisions?topic=cleanup&on=false", "api.decision"),
     (
         "POST /v1/decisions?topic=ban&on=true&node=a&group=b&for-ms=7&why=c&by=me&force=true",
-        "api.decision",
-    ),
-    ("POST /v1/will?topic=standby&on=true", "api.decision"),
-    (
-        "POST /v1/will?topic=ban&on=true&node=a&group=b&for-ms=7&why=c&by=me&force=true",
         "api.decision",
     ),
     ("POST /v1/fence?node=hap2&order=off", "api.fence"),

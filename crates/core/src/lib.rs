@@ -1,8 +1,7 @@
 //! Decides which host holds the addresses. This is one state machine without side effects: it
 //! reads no clock, opens no socket and writes no log, so tests run exactly the code that ships.
 //!
-//! This crate is the inside of `vipd` and `vipctl`, and no library to build on. The public names of 0.6.0
-//! and earlier releases stay, but nothing that has been added since is an interface.
+//! This crate is the inside of `vipd` and `vipctl`, and no library to build on.
 //!
 //! # One step
 //!
@@ -48,11 +47,8 @@ pub mod health;
 pub mod lease;
 pub mod monitoring;
 pub mod node;
-mod old_paths;
 mod pair;
 mod proxy;
 mod vrrp;
 
 pub use node::Node;
-#[doc(hidden)]
-pub use old_paths::*;

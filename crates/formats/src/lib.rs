@@ -1,7 +1,6 @@
 //! Turns bytes and text into values and back, without any effects.
 //!
-//! This crate is the inside of `vipd` and `vipctl`, and no library to build on. The public names of 0.6.0
-//! and earlier releases stay, but nothing that has been added since is an interface.
+//! This crate is the inside of `vipd` and `vipctl`, and no library to build on.
 //!
 //! [`types`] has the units and identifiers. The parsers in [`wire`] accept any bytes. A
 //! [`config::Config`] is valid once it exists, and each mistake in a file is reported with its place.

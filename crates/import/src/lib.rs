@@ -2,8 +2,7 @@
 //! of each setting. Like the core, this crate has no effects: it reads files only
 //! through [`Machine`].
 //!
-//! This crate is the inside of `vipd` and `vipctl`, and no library to build on. The public names of 0.6.0
-//! and earlier releases stay, but nothing that has been added since is an interface.
+//! This crate is the inside of `vipd` and `vipctl`, and no library to build on.
 //!
 //! `keepalived` and `pacemaker` each make a `plan`, and record their findings in `notes`. `write`
 //! turns the plan into a file that is valid.

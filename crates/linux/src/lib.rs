@@ -1,7 +1,6 @@
 //! Everything outside of the process. IMPURE, but makes no decisions.
 //!
-//! This crate is the inside of `vipd` and `vipctl`, and no library to build on. The public names of 0.6.0
-//! and earlier releases stay, but nothing that has been added since is an interface.
+//! This crate is the inside of `vipd` and `vipctl`, and no library to build on.
 //!
 //! The core thread may use the [clock](system::clock), its [mailbox](system::wake), the sockets
 //! [to the voters](net::peer) and an open [port](net::port), which never block. Anything that may

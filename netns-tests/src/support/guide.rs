@@ -58,8 +58,10 @@ pub fn block(all: &[(String, String)], info: &str) -> String {
     found.unwrap_or_else(|| panic!("no block {info:?} in {all:?}")).1.clone()
 }
 
-/// The commit of the last release.
+/// The commit of the last release, and its version. `scripts/old-package.sh` reads the commit here.
 pub const LAST_RELEASE: &str = "713fa517";
+/// See [`LAST_RELEASE`].
+pub const LAST_VERSION: &str = "0.7.0";
 
 /// Makes the Debian package in `out`, from the programs that were built for the test. The variable
 /// `VIPD_PACKAGE` names another one, to see whether a test fails with it.

@@ -18,12 +18,9 @@ fn file() -> String {
     File { nodes: &[("hap1", 132, 150)], routers: &[], addresses: &[VIP_NET], keys }.text()
 }
 
-/// The entries `signal NAME is MEANING` of all records of releases.
+/// The entries `signal NAME is MEANING` of the record of the last release.
 fn released_signals() -> Vec<(Signal, String)> {
-    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/interfaces/releases");
-    let files = std::fs::read_dir(dir).expect("the records").flatten();
-    let records = files.map(|file| std::fs::read_to_string(file.path()).expect("a record"));
-    let text = records.collect::<Vec<_>>().join("\n");
+    let text = include_str!("../../../tests/interfaces/last-release.txt");
     let entries = text.lines().filter_map(|line| line.strip_prefix("signal ")?.split_once(" is "));
     entries.map(|(name, meaning)| (name.parse().expect("a signal"), meaning.to_owned())).collect()
 }

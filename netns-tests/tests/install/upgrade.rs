@@ -1,4 +1,4 @@
-//! Hosts of different releases: three hosts are upgraded from the package of each earlier release to
+//! Hosts of different releases: three hosts are upgraded from the package of the last release to
 //! this one and rolled back, one by one, while a client watches.
 //!
 //! Needs root, `debootstrap`, `systemd-nspawn`, and the git history for `scripts/old-package.sh`.
@@ -9,10 +9,9 @@ use std::time::Duration;
 
 use netns_tests::config::{Config, Group};
 use netns_tests::nspawn::Host as Machine;
-use netns_tests::three_nodes::{DEFAULT_LEASE, ECHO, KEY, PATIENT_LEASE, VIP};
+use netns_tests::three_nodes::{ECHO, KEY, PATIENT_LEASE, VIP};
 use netns_tests::{
-    Host, HttpProbe, Lab, Probe, Result, ServiceMonitor, Stamp, Timeline, Watch, guide, pause,
-    wait_until,
+    Host, HttpProbe, Lab, Probe, Result, ServiceMonitor, Stamp, Timeline, Watch, guide, wait_until,
 };
 use serde_json::Value;
 
@@ -23,11 +22,11 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const FILE: &str = "/etc/vipd/vipd.toml";
 
 /// No client asks for the second group.
-fn config(lease: Duration) -> String {
+fn config() -> String {
     let proxy = "proxy = { unit = \"haproxy.service\" }";
     Config::with_nodes(3)
         .secret("/etc/vipd/secret")
-        .lease(lease)
+        .lease(PATIENT_LEASE)
         .group(Group::new("web", 85).address(format!("{VIP}/24")).keys(proxy))
         .group(Group::numbered("spare", 86))
         .text()
@@ -38,19 +37,23 @@ struct Release {
     name: &'static str,
     package: PathBuf,
     version: &'static str,
-    commit: Option<&'static str>,
+    commit: &'static str,
 }
 
 impl Release {
     fn current(lab: &Lab) -> Self {
-        let (version, commit) = (vipd::cli::VERSION, Some(vipd::cli::COMMIT));
+        let (version, commit) = (vipd::cli::VERSION, vipd::cli::COMMIT);
         Self { name: "current", package: guide::package(lab.dir()), version, commit }
     }
 
-    /// The release of the commit `name`.
-    fn earlier(name: &'static str, version: &'static str) -> Self {
-        let package = guide::old_package(name);
-        Self { name, package, version, commit: (version != "0.1.0").then_some(name) }
+    fn last() -> Self {
+        let commit = guide::LAST_RELEASE;
+        Self {
+            name: "last",
+            package: guide::old_package(commit),
+            version: guide::LAST_VERSION,
+            commit,
+        }
     }
 }
 
@@ -111,11 +114,11 @@ impl<'a> Site<'a> {
 
     /// Waits until every host sees that all can serve, and has the file and the decisions.
     fn wait_until_well(&self) -> Result {
-        for (n, machine) in self.machines.iter().enumerate() {
+        for machine in &self.machines {
             let mut status = Value::Null;
             let well = wait_until(&format!("a good status on {}", machine.name()), TIMEOUT, || {
                 status = machine.status();
-                Ok(self.is_well(n, &status))
+                Ok(self.is_well(&status))
             });
             let log = "vipctl status --all || true; journalctl -u 'vipd*' --no-pager | tail -40";
             well.inspect_err(|_| println!("{}\n{}", status["hosts"], machine.sh(log)))?;
@@ -124,14 +127,12 @@ impl<'a> Site<'a> {
         Ok(())
     }
 
-    fn is_well(&self, asked: usize, status: &Value) -> bool {
+    fn is_well(&self, status: &Value) -> bool {
         let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
         let is_well = |(n, release): (usize, &&Release)| {
             let host = &status["hosts"][n];
-            let build = (host["version"].as_str(), host["commit"].as_str());
-            // The status of 0.1.0 names no versions.
-            let is_named = self.releases[asked].commit.is_none()
-                || build == (Some(release.version), release.commit);
+            let is_named = host["version"] == release.version
+                && host["commit"].as_str().is_some_and(|named| release.commit.starts_with(named));
             let can_serve = host["state"] == "serves" || host["state"] == "ready";
             is_named && can_serve && host["same-file"] == true && host["proxy"] == "running"
         };
@@ -142,22 +143,6 @@ impl<'a> Site<'a> {
             && self.reasons.iter().all(|why| decisions.iter().any(|d| d["why"] == why.as_str()))
             && list(&status["problems"]).iter().all(is_minor)
             && status["groups"][0]["may-fail"] == 1
-    }
-
-    /// Waits until the record gives a restart this time, and checks that it then stays as it is.
-    fn wait_restart_term(&self, wanted: Duration) -> Result {
-        let record = || {
-            let text = self.machines[0].sh("cat /var/lib/vipd/record");
-            let stored: Value = serde_json::from_str(&text).unwrap_or_default();
-            stored["membership"]["record"]["record"].clone()
-        };
-        wait_until(&format!("a record with {wanted:?} for a restart"), TIMEOUT, || {
-            Ok(record()["times"]["restart"] == serde_json::json!(wanted))
-        })?;
-        let agreed = record();
-        pause(Duration::from_secs(5));
-        assert_eq!(record(), agreed);
-        Ok(())
     }
 
     fn holder(&self) -> usize {
@@ -226,10 +211,12 @@ fn assert_nothing_lost(what: &str, timeline: impl Fn() -> Timeline) {
     assert!(answered.is_ok() && seen.asked > 0, "{what}: longest gap {:?}", seen.longest_gap());
 }
 
-fn upgrade_and_roll_back(earlier: &Release, lease: Duration) -> Result {
+#[test]
+fn three_hosts_go_from_the_last_release_to_this_build_and_back_and_lose_no_request() -> Result {
+    let earlier = &Release::last();
     let lab = Lab::new("upgrade")?;
     let current = Release::current(&lab);
-    let mut site = Site::start(&lab, earlier, config(lease))?;
+    let mut site = Site::start(&lab, earlier, config())?;
     let holder = site.holder();
     let (second, third) = ((holder + 1) % 3, (holder + 2) % 3);
     site.operate(second)?;
@@ -265,53 +252,4 @@ fn upgrade_and_roll_back(earlier: &Release, lease: Duration) -> Result {
     site.fail_over(&http)?;
     assert_eq!(monitor.report(Stamp::default()).overlaps(), []);
     Ok(())
-}
-
-#[test]
-fn three_hosts_go_from_8abf4a6_to_this_build_and_back_and_lose_no_request() -> Result {
-    // Beside 8abf4a6, a restart with the default lease gets only 0.6 s.
-    upgrade_and_roll_back(&Release::earlier("8abf4a6", "0.1.0"), PATIENT_LEASE)
-}
-
-#[test]
-fn three_hosts_go_from_c0ab011_to_this_build_and_back_with_the_default_lease() -> Result {
-    upgrade_and_roll_back(&Release::earlier("c0ab011", "0.2.0"), DEFAULT_LEASE)
-}
-
-#[test]
-fn three_hosts_go_from_c0ab011_to_this_build_and_back_with_a_patient_lease() -> Result {
-    upgrade_and_roll_back(&Release::earlier("c0ab011", "0.2.0"), PATIENT_LEASE)
-}
-
-#[test]
-fn three_hosts_go_from_33145fb_to_this_build_and_back_with_a_patient_lease() -> Result {
-    upgrade_and_roll_back(&Release::earlier("33145fb", "0.3.0"), PATIENT_LEASE)
-}
-
-#[test]
-fn three_hosts_go_from_d4c73ce_to_this_build_and_back_with_a_patient_lease() -> Result {
-    upgrade_and_roll_back(&Release::earlier("d4c73ce", "0.4.0"), PATIENT_LEASE)
-}
-
-#[test]
-fn three_hosts_go_from_a3777a1_to_this_build_and_back_with_a_patient_lease() -> Result {
-    upgrade_and_roll_back(&Release::earlier("a3777a1", "0.5.0"), PATIENT_LEASE)
-}
-
-#[test]
-fn three_hosts_go_from_a75443f_to_this_build_and_back_with_a_patient_lease() -> Result {
-    upgrade_and_roll_back(&Release::earlier("a75443f", "0.6.0"), PATIENT_LEASE)
-}
-
-#[test]
-fn restarts_get_their_long_term_only_while_no_host_runs_8abf4a6() -> Result {
-    let (earlier, lab) = (Release::earlier("8abf4a6", "0.1.0"), Lab::new("restart-term")?);
-    let (current, short) = (Release::current(&lab), Duration::from_millis(600));
-    let mut site = Site::start(&lab, &earlier, config(short))?;
-    (0..2).try_for_each(|n| site.install(n, &current))?;
-    site.wait_restart_term(short)?;
-    site.install(2, &current)?;
-    site.wait_restart_term(vipd_formats::config::Lease::LONG_RESTART)?;
-    site.install(1, &earlier)?;
-    site.wait_restart_term(short)
 }

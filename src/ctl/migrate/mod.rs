@@ -24,9 +24,9 @@ mod undo;
 mod units;
 mod verdicts;
 
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -77,10 +77,8 @@ pub(super) async fn migrate(common: &Common, args: &MigrateArgs) -> Result<u8, F
 }
 
 fn lock() -> Result<File, Failure> {
-    // Whoever can open the file can lock it. An earlier release may have left it readable.
+    // Whoever can open the file can lock it.
     let file = File::options().append(true).create(true).mode(0o600).open(LOCK);
-    let file =
-        file.and_then(|file| file.set_permissions(Permissions::from_mode(0o600)).map(|()| file));
     let file = file.map_err(|e| cannot(&format!("create {LOCK}"), &e))?;
     let busy =
         |_| Failure::Other("another `vipctl migrate` runs on this host. Wait for it".to_owned());

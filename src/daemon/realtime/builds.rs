@@ -55,9 +55,13 @@ impl Builds {
 
     pub(crate) fn status(&self) -> Vec<BuildStatus> {
         let status = |(host, peer, heard): &(String, PeerBuild, Option<Instant>)| {
-            let (version, commit) = peer.known()?;
-            let (host, version) = (host.clone(), version.to_owned());
-            Some(BuildStatus { host, version, commit: commit.map(str::to_owned), heard: *heard })
+            let Build { version, commit } = peer.known()?;
+            Some(BuildStatus {
+                host: host.clone(),
+                version: version.as_str().to_owned(),
+                commit: Some(commit.as_str().to_owned()),
+                heard: *heard,
+            })
         };
         self.0.iter().filter_map(status).collect()
     }

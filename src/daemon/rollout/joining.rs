@@ -223,8 +223,7 @@ pub struct Welcome {
     /// Whether this host got no answer at the TCP port of the new one, which needs it to be added.
     #[serde(default)]
     pub is_port_closed: bool,
-    /// The token for another attempt.
-    #[serde(default)]
+    /// The token for another attempt, unless too many are open.
     pub next_token: Option<String>,
 }
 

@@ -20,7 +20,7 @@ use vipd_formats::config::{self, Config, Effect};
 use vipd_formats::types::Instant;
 use vipd_linux::check::{ProbeError, Prober};
 use vipd_linux::proxy::unit::has_run_for;
-use vipd_linux::system::systemd_job::Boot;
+use vipd_linux::system::boot::Boot;
 use vipd_linux::system::{clock, random};
 
 use crate::daemon::mailbox::inbox::Inbox;

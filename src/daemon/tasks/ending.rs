@@ -8,7 +8,7 @@ use vipd_core::commands::requests::decisions::groups_left_unserved;
 use vipd_core::node::event::Event;
 use vipd_core::node::event::decisions::About;
 use vipd_linux::net::sockdiag;
-use vipd_linux::system::{notify, systemd_job};
+use vipd_linux::system::notify;
 
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
@@ -34,10 +34,6 @@ pub(crate) async fn handle_signals(
 ) {
     loop {
         match signals.next().await {
-            // The core thread keeps its leases while systemd is asked.
-            SignalRequest::Stop("SIGTERM") if systemd_job::is_restart().await => {
-                leave(&shared, &files, "a restart").await;
-            }
             SignalRequest::Stop(signal) => {
                 reset_clients_without_successor(&shared).await;
                 stop(&shared.inbox, signal);

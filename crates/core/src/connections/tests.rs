@@ -101,18 +101,6 @@ fn many_ipv6_connections_continue_in_overflow_buckets() {
 }
 
 #[test]
-fn a_table_of_the_old_size_sends_nothing_that_older_releases_drop() {
-    let mut table = ConnectionTable::default();
-    table.update(at(0), &[vip(85)].into(), (0..20_000).map(|n| client(vip(85), n)).collect());
-    table.resend_all();
-    for now in (0..1000).map(|second| at(1000 * second)) {
-        let list = table.next(now, true).unwrap();
-        assert!(*list.buckets.end() < 1024, "{:?}", list.buckets);
-        table.sent(now, &list.buckets);
-    }
-}
-
-#[test]
 fn connections_to_a_released_address_are_kept_for_a_while() {
     let [one, two] = [vip(85), vip(86)].map(|ip| BTreeSet::from([ip]));
     let both = BTreeSet::from([vip(85), vip(86)]);

@@ -29,15 +29,11 @@ impl Preparation {
     pub(super) fn new(drain: &Drain, successors: Voters, step: &Step<'_>) -> Self {
         let links = GroupLinks::of(drain.group, step);
         let addresses = links.map(|links| links.to_test()).unwrap_or_default();
-        let group = &step.host.groups()[&drain.group];
 
         let mut frames = Vec::new();
         for node in successors.iter() {
-            // 0.3.0 sends none, and an operator must still be able to drain a host during an upgrade.
-            if drain.details.is_automatic || !group.pair.runs_older_release(node) {
-                let name = step.host.voter_name(node);
-                frames.extend(addresses.iter().map(|ip| (node, token(drain.id, &name, *ip))));
-            }
+            let name = step.host.voter_name(node);
+            frames.extend(addresses.iter().map(|ip| (node, token(drain.id, &name, *ip))));
         }
         Self { successors, unagreed: successors, refusal: None, frames, knows_local_use: false }
     }

@@ -11,8 +11,6 @@ use super::progress::Sign;
 use super::proxy_checks::ProxyTie;
 use super::rank::Rank;
 
-pub use super::runs::Debounce;
-
 /// Hosts notice the end of a shared failure at least this far apart.
 const MIN_RECOVERY_SPREAD: Duration = Duration::from_secs(1);
 /// The proxies notice a change of their servers up to this far apart. Each checks them by itself,

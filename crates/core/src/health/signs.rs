@@ -41,8 +41,8 @@ impl CheckState {
         matches!(self.probe(), Probe::Haproxy { backend: None, .. })
     }
 
-    /// Whether HAProxy has a server up. If only unchecked ones are left, a host with 0.5.0 says that it
-    /// has none, and must not give way for that.
+    /// Whether HAProxy has a server up. Unchecked ones do not count: other hosts compare this with
+    /// their own.
     pub(crate) fn has_server(&self) -> Option<bool> {
         let sign = self.sign?;
         (sign == Sign::ServerUp || sign.lacks_servers()).then_some(sign == Sign::ServerUp)

@@ -84,7 +84,7 @@ impl Lease {
     }
 
     /// The times of the file for the next record. They get the long term for restarts only when all
-    /// voters want it, because one with vipd 0.1.0 would propose the short term again and again.
+    /// voters want it, or two voters could propose different terms again and again.
     pub(super) fn wanted_times(&self, now: Instant) -> LeaseTimes {
         let wants = |voter: VoterIx| {
             self.is_alive(now, voter) && self.peers[voter.index()].wants_long_restarts()

@@ -41,8 +41,7 @@ impl Pair {
         self.sent_intent = None;
     }
 
-    /// Stores the intent of another node, or `None` when it starts: it may now run an older release.
-    /// Returns whether that is news.
+    /// Stores the intent of another node, or `None` when it starts. Returns whether that is news.
     pub(crate) fn set_intent_of(
         &mut self,
         now: Instant,
@@ -54,11 +53,6 @@ impl Pair {
         };
         peer.intent_at = now;
         std::mem::replace(&mut peer.intent, intent) != intent
-    }
-
-    /// Whether a node runs a release before 0.4.0, which sends no intents.
-    pub(crate) fn runs_older_release(&self, node: VoterIx) -> bool {
-        self.peers.iter().any(|peer| peer.node == node && peer.intent.is_none())
     }
 
     /// Whether the holder of a pair hears this backup, and will hand over if it is asked. Otherwise

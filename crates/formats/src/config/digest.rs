@@ -12,7 +12,7 @@ use super::{Config, Lease, Voter};
 
 /// Names the encoding of the digest. Change it with the encoding.
 const FORM: &str = "vipd configuration 2";
-/// Tables that 0.1.0 does not know. A file without them must have the same hash there.
+/// Tables that count for the hash only if the file has them. Stored hashes and those of other hosts rely on that.
 const LATER_TABLES: [&str; 1] = ["bgp"];
 
 /// An unambiguous encoding: each value is preceded by its length.

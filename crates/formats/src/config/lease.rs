@@ -19,8 +19,8 @@ use crate::wire::peer::record::LeaseTimes;
 pub struct Lease {
     /// How long a holder may serve after it requested its last renewal, by its own clock: `T_h`.
     pub term: Duration,
-    /// A quarter of the term: `R`. It is part of the record, and hosts before 0.3.0 renew at this
-    /// interval. See [`renewal_interval`](Self::renewal_interval).
+    /// A quarter of the term: `R`. It is part of the record that the voters compare. For how often a holder
+    /// renews, see [`renewal_interval`](Self::renewal_interval).
     pub renew: Duration,
     /// How long a vote lasts, by the clock of the voter: `T_a`, in whole microseconds.
     pub vote: Duration,
@@ -35,7 +35,7 @@ pub struct Lease {
 impl Lease {
     /// The maximum error of a clock: one part in this number.
     pub const DRIFT: u32 = 1000;
-    /// The default of [`queue`](Self::queue), and the only value that vipd 0.1.0 knows.
+    /// The default of [`queue`](Self::queue).
     pub const QUEUE: Duration = Duration::from_millis(20);
     /// The shortest term. Only hosts that never pause for more than 12 ms can keep it.
     pub const SHORTEST: Duration = Duration::from_millis(20);
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_lease_is_renewed_often_and_still_waits_for_the_reports_of_earlier_releases() {
+    fn a_long_lease_is_renewed_often_and_still_waits_for_late_reports() {
         let leases = [20, 60, 100, 220, 10_000].map(|ms| Lease::of(Duration::from_millis(ms)));
         assert_eq!(leases.map(|l| l.renewal_interval().as_millis()), [5, 15, 25, 55, 250]);
         assert_eq!(leases.map(|l| l.heartbeat().as_millis()), [40, 45, 50, 110, 250]);

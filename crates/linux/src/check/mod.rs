@@ -33,7 +33,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::task::JoinHandle;
 use tokio::time::{Sleep, sleep};
-use vipd_core::health::progress::{Clues, Sign, Watched};
+use vipd_core::health::progress::{Clues, Watched};
 use vipd_formats::config::{Check, Config, Effect, Probe, TlsClient, without_secrets};
 
 use crate::client::tls;
@@ -174,12 +174,6 @@ impl Prober {
     /// What the last probe has shown about the proxy.
     pub fn clues(&self) -> Clues {
         self.0.dyn_clues()
-    }
-
-    /// The state of the proxy, as the last probe has shown it.
-    #[deprecated(since = "0.6.0", note = "use `Prober::clues`")]
-    pub fn sign(&self) -> Option<Sign> {
-        self.clues().sign
     }
 
     /// Creates a prober that uses systemd on `bus`.

@@ -27,9 +27,6 @@ const QUEUE: usize = 1024;
 const MAX_LENGTH: usize = 32 * 1024;
 /// How long the process waits at its end for the last lines to be written.
 const FLUSH_LIMIT: Duration = Duration::from_secs(1);
-/// The name of this crate in `--log-level` and in the journal, and the one that `tracing` gives it.
-const PUBLIC_TARGET: &str = "vipd::io";
-const CRATE_TARGET: &str = env!("CARGO_CRATE_NAME");
 const JOURNAL: &str = "/run/systemd/journal/socket";
 
 /// Lines dropped because the queue was full, or because the journal was gone.
@@ -127,7 +124,6 @@ fn parse(given: &str) -> Result<Targets, LogError> {
         // `Targets` would take an empty directive for the level "error".
         Err(_) => given.split(',').filter(|one| !one.is_empty()).collect::<Vec<_>>().join(","),
     };
-    let directives = directives.replace(PUBLIC_TARGET, CRATE_TARGET);
     directives.parse().map_err(|source| LogError::Filter { given: given.to_owned(), source })
 }
 
@@ -186,9 +182,7 @@ impl<S: Subscriber> Layer<S> for Writer {
         event.record(&mut fields);
         let meta = event.metadata();
         let line = match self.format {
-            Format::Journal => {
-                fields.journal(*meta.level(), &meta.target().replace(CRATE_TARGET, PUBLIC_TARGET))
-            }
+            Format::Journal => fields.journal(*meta.level(), meta.target()),
             Format::Plain | Format::Color => {
                 let now = jiff::Timestamp::now().to_zoned(time_zone::get());
                 fields.text(&now, *meta.level(), self.format == Format::Color).into_bytes()
@@ -323,10 +317,10 @@ mod tests {
         let logs = |filter, target, level| parse(filter).unwrap().would_enable(target, &level);
         assert!(logs("debug", "vipd::daemon", Level::DEBUG));
         assert!(!logs("debug", "zbus", Level::INFO));
-        assert!(logs("info,vipd::io=trace,", module_path!(), Level::TRACE));
+        assert!(logs("info,vipd_linux=trace,", module_path!(), Level::TRACE));
         assert!(logs("debug", module_path!(), Level::DEBUG));
-        assert!(logs("info,vipd::io=trace,", "zbus", Level::INFO));
-        assert!(!logs("info,vipd::io=trace,", "vipd::daemon", Level::DEBUG));
+        assert!(logs("info,vipd_linux=trace,", "zbus", Level::INFO));
+        assert!(!logs("info,vipd_linux=trace,", "vipd::daemon", Level::DEBUG));
         assert!(parse("vipd=loud").is_err());
     }
 

@@ -1,6 +1,7 @@
 //! The process and its host: clocks, files, rights, the log, systemd and the watchdog.
 
 pub mod autostart;
+pub mod boot;
 pub mod cgroup;
 pub mod clock;
 pub mod file;
@@ -15,7 +16,6 @@ pub mod realtime;
 pub(crate) mod reason;
 pub mod release;
 pub mod rights;
-pub mod systemd_job;
 pub mod time_zone;
 pub mod timekeeping;
 pub mod trust;

@@ -1,16 +1,12 @@
 //! What the commands, the events and the metrics tell an operator.
 
-use std::path::Path;
-use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
 use netns_tests::cluster::{printed, wait_event};
 use netns_tests::load_balancers::assert_contains;
-use netns_tests::peer::vipd::Vipd;
 use netns_tests::session::{Activity, Session};
-use netns_tests::three_nodes::Daemon;
-use netns_tests::{Result, Stamp, http, run, wait_until};
+use netns_tests::{Result, Stamp, http, wait_until};
 
 use super::{DATABASE, LONG, Layout, Site, TIMEOUT, assert_exit, assert_work, wait_reset};
 use crate::common::{GROUP, SECOND, VIP};
@@ -118,31 +114,6 @@ fn a_client_on_the_new_holder_is_reset_and_counted() -> Result {
     let output = site.nodes.ctl(site.old, &["move", GROUP, new.name(), "--graceful", LONG])?;
     assert_contains(&output, &["cut 1 connection(s)"]);
     wait_reset(&[session]).map(drop)
-}
-
-#[test]
-fn a_move_to_or_from_an_earlier_release_is_refused() -> Result {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/old-package.sh");
-    let made = run::output(&[script, "c0ab011"], "", Duration::from_hours(1))?;
-    assert!(made.status.success(), "{}", printed(&made));
-    let program = Path::new(String::from_utf8_lossy(&made.stdout).trim()).with_file_name("vipd");
-
-    let mut site = Site::start("earlier", Layout::Lease, "")?;
-    let (current, earlier) = (site.old, site.new);
-    site.quit(earlier)?;
-    let vipd = Vipd::start_program(&program, &site.nodes.hosts[earlier], &site.config, &[], &[])?;
-    site.nodes.daemons[earlier] = Some(Daemon::Vipd(vipd));
-    for (from, to) in [(current, earlier), (earlier, current)] {
-        site.nodes.ctl(to, &["wait"])?;
-        site.wait_served_by(from)?;
-        let connections = site.connect()?;
-        assert_refused(&mut site, current, to, "older release")?;
-        assert_work(&connections);
-        assert_eq!(site.nodes.holders()?, [from]);
-        let name = site.name(to);
-        site.nodes.ctl(current, &["move", GROUP, &name])?;
-    }
-    Ok(())
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Stories in which one host runs an earlier release. They must first build it, which takes minutes.
+//! A story in which one host runs the last release.
 
 use netns_tests::{Result, guide};
 
@@ -9,15 +9,9 @@ use super::story::Proxy::Haproxy;
 use super::story::Target::{All, Holder};
 
 #[test]
-fn proxies_fail_while_one_host_runs_d4c73ce() -> Result {
-    let steps = [(Hang, Holder), (CrashWithBrokenFile, Holder), (LoseApplication, Holder)];
-    passes_with(&story(Haproxy, &[AdminSocket], &steps), &[guide::old_package("d4c73ce")])
-}
-
-#[test]
-fn proxies_fail_while_one_host_runs_a3777a1() -> Result {
-    // The earlier release holds the address first, and says that it has no server.
-    let steps = [(LoseApplication, All), (Hang, Holder), (Hang, Holder)];
+fn proxies_fail_while_one_host_runs_the_last_release() -> Result {
+    // The last release holds the address first, and says that it has no server.
+    let steps = [(LoseApplication, All), (Hang, Holder), (CrashWithBrokenFile, Holder)];
     let story = story(Haproxy, &[AdminSocket, UncheckedServer], &steps);
-    passes_with(&story, &[guide::old_package("a3777a1")])
+    passes_with(&story, &[guide::old_package(guide::LAST_RELEASE)])
 }

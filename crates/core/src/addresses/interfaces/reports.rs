@@ -2,7 +2,7 @@
 //!
 //! A host that starts without that card, or before it has an address, could not know by itself that
 //! the group's interface is the wrong place. Each network is sent like the result of a check with an
-//! unknown name, which earlier versions ignore.
+//! unknown name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -85,9 +85,7 @@ pub(super) fn check_contact(
         ));
     }
     if group.lease.is_none() && !status.is_paired(&group.name, node) {
-        return Err(format!(
-            "{node} runs an older release of vipd, or its file differs. {USE_STANDBY}"
-        ));
+        return Err(format!("the file of {node} differs. {USE_STANDBY}"));
     }
     let mut deaf = group.conditions.iter().filter(|condition| condition.name == Name::NotHeard);
     match deaf.find(|condition| condition.about.as_deref() == Some(node)) {

@@ -114,7 +114,7 @@ impl<H: NodeHost> Rollout<H> {
         let (next, at) =
             (numbers.into_iter().max().unwrap_or(0).saturating_add(1), self.host.wall_clock());
         Ok(Applied {
-            // vipd 0.1.0 goes by the number alone, and a silent host may have a higher one than those
+            // A silent host may have a higher one than those
             // that answer. If this clock is wrong, `Applied::overrule` corrects the order.
             number: u64::try_from(at.as_second()).unwrap_or(0).max(next),
             hash: new.file_hash(),

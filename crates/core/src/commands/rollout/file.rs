@@ -30,7 +30,7 @@ pub struct Applied {
     pub by: String,
     /// When, by the clock of the host that has this value.
     pub at: Timestamp,
-    /// How long ago that was; only between two hosts. vipd 0.1.0 sends none.
+    /// How long ago that was; only between two hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age: Option<Duration>,
     /// The file.

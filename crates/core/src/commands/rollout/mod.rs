@@ -11,7 +11,7 @@
 //!
 //! The clocks of the hosts need not agree. A file travels with its age, which the receiver turns into
 //! a time on its own clock. Its number begins as the time of day, and the ages correct that order
-//! where it is wrong. vipd 0.1.0 sends no age, so its clock is taken to be right.
+//! where it is wrong.
 
 pub mod apply;
 pub mod file;

@@ -63,7 +63,7 @@ pub(super) struct Comparison {
     /// The ports of the proxy on this host.
     own_ports: Vec<u16>,
     is_listed: bool,
-    /// Those of the other nodes, by the hash of the name. Releases before 0.5.0 do not send them.
+    /// Those of the other nodes, by the hash of the name.
     other_ports: BTreeMap<u64, Vec<u16>>,
     /// The ports that have ever replied to this host.
     replied: BTreeSet<NodePort>,
@@ -133,13 +133,10 @@ impl Comparison {
 
     /// The ports to compare: that of the service, and the lowest ones that any proxy has. One that the file
     /// has `named` is compared even if no proxy has it for the floating address.
-    fn all_ports(&self, service: Option<u16>, named: Option<u16>, holder: Option<u64>) -> Vec<u16> {
+    fn all_ports(&self, service: Option<u16>, named: Option<u16>) -> Vec<u16> {
         let mut all = self.own_ports.clone();
         all.extend(named);
         all.extend(self.other_ports.values().flatten());
-        if let Some(older) = holder.filter(|holder| !self.other_ports.contains_key(holder)) {
-            all.extend(self.ports_of(older));
-        }
 
         all.sort_by_key(|port| (Some(*port) != service, *port));
         all.dedup();
@@ -161,13 +158,6 @@ impl Comparison {
     fn own_report(&self, group: &str, me: u64) -> NoticeEntry {
         let ports = self.own_ports.iter().map(|port| (*port, Reply::Accepted));
         ports_entry(Fact::OwnPorts { group }.id(), me, ports)
-    }
-
-    /// The ports that another node compares.
-    fn ports_of(&self, node: u64) -> Vec<u16> {
-        let report = self.reports.range((node, 0)..=(node, u64::MAX)).next();
-        let replies = report.into_iter().flat_map(|(_, (replies, _))| replies);
-        replies.map(|(port, _)| *port).filter(|port| *port != 0).collect()
     }
 
     /// What is to be asked in this round.
@@ -413,7 +403,7 @@ impl ClientProbe {
                 |hash: u64| host.config().nodes.iter().any(|n| name_hash(&n.name) == hash);
             comparison.other_ports.retain(|node, _| is_node(*node));
             let holder = host.active_node(now, group).map(|name| name_hash(&name));
-            let ports = comparison.all_ports(probe.lookout.port(), named_port(host, group), holder);
+            let ports = comparison.all_ports(probe.lookout.port(), named_port(host, group));
 
             let has_fault =
                 |node: &VoterIx| health.trouble(now, *node, &group.config.name).is_some();

@@ -27,7 +27,7 @@ const MIN_TROUBLE_TIME: Duration = Duration::from_secs(2);
 pub(super) fn entries(host: &Host, gate: &GateState, now: Instant) -> Vec<Payload> {
     let groups = || host.groups().values().filter(|group| !group.is_retired());
 
-    // These come first: a report without them is that of an older release.
+    // These come first: whoever has any part of this report takes a missing answer for a yes.
     let mut all = answers(host, now);
 
     let mut proxies: Vec<_> = groups().filter_map(|group| proxy_health(now, group)).collect();

@@ -47,7 +47,7 @@ impl PeerHealth {
         since.is_some_and(|since| now < since + FIRST_REPORTS)
     }
 
-    /// The answer of another node, and since when it gives it. Releases before 0.7.0 give none.
+    /// The answer of another node, and since when it gives it.
     pub(crate) fn answer(
         &self,
         now: Instant,
@@ -169,7 +169,7 @@ impl PeerHealth {
         lost.into_iter().cloned().collect()
     }
 
-    /// The answer of another node. That of an older release is yes, unless it reports trouble.
+    /// The answer of another node. A missing one is yes, unless it reports trouble.
     fn answer_of_backup(
         &self,
         host: &Host,

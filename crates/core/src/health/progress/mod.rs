@@ -3,7 +3,6 @@
 //! A proxy is suspected only while clients wait to be accepted. Whether it then hangs follows from its
 //! processor time and its connections. Where those cannot tell, nothing moves.
 
-mod deprecated;
 mod look;
 mod watched;
 

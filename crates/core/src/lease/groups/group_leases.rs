@@ -67,7 +67,7 @@ impl GroupLeases {
         let lent = start.lent.as_deref().map(|name| host.voter_ix(name));
         let borrowed = start.borrowed.iter().filter_map(|name| host.voter_ix(name));
         lease.resume_loans(now, lent, borrowed.fold(Voters::NONE, Voters::with));
-        // A run of vipd 0.1.0 stores only what it needs to serve on.
+        // A run that has served or borrowed a vote has met a majority, even if it could not store that.
         let mut places = FilePlace::all().take(host.config().groups.len());
         let has_served = places.any(|place| lease.held_until(now, place).is_some())
             || !start.borrowed.is_empty();

@@ -52,17 +52,13 @@ pub(super) struct Concern {
     /// All hosts have the same subject for one cause.
     pub(super) subject: String,
     /// The host to look at.
-    #[serde(default)]
     pub(super) host: String,
     pub(super) urgency: Urgency,
     /// What tells it from others with its subject: a port, a backend or a host.
-    #[serde(default)]
     pub(super) part: String,
     /// The name of its problem. It is empty if the state of the host is the concern.
-    #[serde(default)]
     pub(super) name: String,
     /// What is wrong, for people.
-    #[serde(default)]
     pub(super) what: String,
 }
 

@@ -80,10 +80,8 @@ pub(super) struct Alert {
     pub(super) was_cut_off: bool,
     /// The subjects of the concerns that need an alert of their own, or of the repairs. No other alert
     /// replaces this one.
-    #[serde(default)]
     pub(super) subjects: Vec<String>,
     /// The keys of all concerns that it is the first to tell, as far as this host knows.
-    #[serde(default)]
     pub(super) covers: Vec<String>,
 }
 
@@ -141,14 +139,11 @@ pub(super) struct Queue {
     summaries: BTreeMap<String, Instant>,
     /// The groups whose last alarm was disproved, so that nobody waits for its end.
     disproved: Vec<String>,
-    #[serde(default)]
     last_words: LastWords,
     /// The groups for which a script has taken an alarm while this host was cut off. A mail may then wait in
     /// a queue here, so this host must send an all-clear after it, even if another one has.
-    #[serde(default)]
     may_be_late: BTreeSet<String>,
     /// The concerns that any host has told this hook, until they end here: their groups and their keys.
-    #[serde(default)]
     standing: BTreeSet<(String, String)>,
     #[serde(skip)]
     pub(super) is_script: bool,
@@ -197,10 +192,6 @@ impl Queue {
     pub(super) fn listen(&mut self, hook: &str, status: &Status) {
         self.last_words.keep_only(|name| status.groups.iter().any(|group| group.name == name));
         for group in &status.groups {
-            // Releases before 0.5.0 publish only this receipt.
-            if let Some(at) = status.notices.latest(receipt(hook, &group.name, Kind::Resolved)) {
-                self.last_words.learn(at.before(SKEW), &group.name, Word::AllClear);
-            }
             self.last_words.listen(hook, &group.name, &status.notices);
         }
     }

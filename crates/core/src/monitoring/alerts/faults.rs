@@ -6,7 +6,7 @@ use vipd_formats::wire::peer::fact::Fact;
 
 use crate::monitoring::message::Monitoring;
 use crate::monitoring::message::row::Sharing;
-use crate::monitoring::status::{Condition, Name, Role, Severity, Status};
+use crate::monitoring::status::{BuildStatus, Condition, Name, Role, Severity, Status};
 use crate::node::event::notice::{Notice, PeerNotices};
 
 /// The faults of this host, for the others.
@@ -83,6 +83,22 @@ pub(super) fn add_those_of_peers(status: &mut Status) {
     }
 }
 
+/// Warns of each host that is heard, and runs a release with which this one does not work.
+pub(super) fn add_old_releases(status: &mut Status) {
+    const OLDEST: &str = "0.7.0";
+    let numbers = |version: &str| -> Option<Vec<u32>> {
+        version.split('.').map(|number| number.parse().ok()).collect()
+    };
+
+    for BuildStatus { host, version, heard, .. } in &status.builds {
+        let is_heard = heard.is_some_and(|at| status.now < at + Status::SILENCE);
+        if is_heard && numbers(version).is_some_and(|its| Some(its) < numbers(OLDEST)) {
+            let fact = Monitoring::ReleaseTooOld { host, version, oldest: OLDEST };
+            status.conditions.push(Condition::new(status.started, fact));
+        }
+    }
+}
+
 /// The default routes of this host, in the families of the virtual addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct DefaultRoutes {
@@ -121,5 +137,26 @@ impl DefaultRoutes {
             let (other, _) = peers.about(Fact::DefaultRoute(family)).next()?;
             Some(Condition::new(since, Monitoring::NoDefaultRoute { family, other }))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_release_before_the_last_one_gets_a_warning() {
+        for (version, warnings) in [("0.6.0", 1), ("0.7.0", 0), ("0.10.0", 0), ("1.0.0-rc1", 0)] {
+            let build = BuildStatus {
+                host: "hap2".into(),
+                version: version.into(),
+                commit: None,
+                heard: Some(Instant::BOOT),
+            };
+            let mut status = Status { builds: vec![build], ..Status::default() };
+
+            add_old_releases(&mut status);
+            assert_eq!(status.conditions.len(), warnings, "{version}");
+        }
     }
 }

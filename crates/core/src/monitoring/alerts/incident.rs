@@ -104,10 +104,8 @@ pub(super) struct Incident {
     /// Since when nothing is wrong.
     calm_since: Option<Instant>,
     /// Since when the group is OK, and no other host has a warning either.
-    #[serde(default)]
     well_since: Option<Instant>,
     /// For how many more polls the others are told that this host no longer has a warning.
-    #[serde(default)]
     retraction_left: u8,
     open: Option<Open>,
     /// The alarms within [`FLAP_WINDOW`], including those that were held back. Warnings have their subject.
@@ -117,14 +115,10 @@ pub(super) struct Incident {
     /// Whether the alert DOWN was sent for the outage that is under way.
     is_down_sent: bool,
     /// Whether an alert about flapping has mentioned that outage.
-    #[serde(default)]
     is_down_mentioned: bool,
-    #[serde(default)]
     cut_off: CutOffAlarm,
-    #[serde(default)]
     start: Start,
     /// Whether checks of this host have failed without a break since before an operator kept it from serving.
-    #[serde(default)]
     pub(super) has_failed_in_service: bool,
 }
 
@@ -148,10 +142,8 @@ struct Open {
     outage: Duration,
     /// The keys of the concerns that an alarm has covered.
     told: BTreeSet<String>,
-    #[serde(default)]
     repairs: Repairs,
     /// When an outage last ended. The alert for that also stands for what ends with it.
-    #[serde(default)]
     served_at: Option<Instant>,
 }
 
@@ -321,8 +313,7 @@ impl Incident {
 
         let ends_with_outage =
             open.is_down || open.served_at.is_some_and(|at| poll.now < at + CALM);
-        // Before 0.7.0, a concern was stored without its host, so its end cannot be put into words.
-        for (concern, _) in before.into_iter().filter(|(concern, _)| !concern.host.is_empty()) {
+        for (concern, _) in before {
             let key = concern.key();
             if open.told.contains(&key) && !open.repairs.contains(&key) && !ends_with_outage {
                 open.repairs.add(poll.now, concern);

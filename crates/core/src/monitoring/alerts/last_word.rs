@@ -43,7 +43,7 @@ impl LastWords {
     }
 
     /// Records what another host has delivered, unless something later is known.
-    pub(super) fn learn(&mut self, at: Instant, group: &str, word: Word) {
+    fn learn(&mut self, at: Instant, group: &str, word: Word) {
         if self.0.get(group).is_none_or(|(_, known)| at > *known + DRIFT) {
             self.record(at, group, word);
         }

@@ -56,13 +56,10 @@ impl Debounced {
 pub(super) struct LastingVerdict {
     down: Debounced,
     not_ok: Debounced,
-    #[serde(default)]
     blind: Debounced,
     /// When this host last lacked the evidence to speak of the clients.
-    #[serde(default)]
     unsure_at: Option<Instant>,
     /// When a poll last found the group DOWN before that had lasted.
-    #[serde(default)]
     seen_down_at: Option<Instant>,
     /// The state of the last event.
     reported: State,

@@ -184,6 +184,7 @@ impl Monitor {
         status.conditions.extend(undelivered);
         status.conditions.extend(self.routes.condition(&status.notices));
         faults::add_those_of_peers(status);
+        faults::add_old_releases(status);
         if self.needs_devices {
             devices::complete(status);
         }

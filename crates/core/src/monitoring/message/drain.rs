@@ -143,9 +143,7 @@ pub(crate) fn drain_refusal(group: &str, why: &str) -> String {
 pub(crate) fn drain_obstacle(node: &str, obstacle: Obstacle) -> String {
     match obstacle {
         Obstacle::Silent => {
-            format!(
-                "{node} does not answer, so it runs an older release of vipd or has lost contact"
-            )
+            format!("{node} does not answer, so it may have lost contact")
         }
         Obstacle::NoGate => format!("the kernel's gate does not work on {node}"),
         Obstacle::OtherFile => format!("{node} has another file, as `vipctl config` shows"),

@@ -30,6 +30,11 @@ pub(crate) enum Monitoring<'a> {
         node: &'a str,
         by: &'a str,
     },
+    ReleaseTooOld {
+        host: &'a str,
+        version: &'a str,
+        oldest: &'a str,
+    },
     /// A condition of another node, in its own words.
     OfPeer {
         node: &'a str,
@@ -76,6 +81,13 @@ impl From<Monitoring<'_>> for Words {
                 format!("Repair the device: `vipctl doctor` on {by} shows its answer"),
             )
             .about(node),
+            Monitoring::ReleaseTooOld { host, version, oldest } => warn(
+                Name::ReleaseTooOld,
+                format!("{host} runs vipd {version}, and this release works only beside {oldest} or later"),
+                "A move to that host may cut connections, and the status may be wrong about it",
+                format!("Upgrade {host} to {oldest}, and then to this release"),
+            )
+            .about(host),
             Monitoring::OfPeer { node, name, what, effect } => {
                 let what = match what.strip_prefix("this host ") {
                     Some(rest) => format!("{node} {rest}"),

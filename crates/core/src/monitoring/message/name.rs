@@ -223,8 +223,7 @@ names! {
     GateMissing = "gate-missing": [Votes, MayNotice, Unable, Local, Later],
     GateReady = "gate-ready": [],
     ClockDiffers = "clock-differs": [Contact, Unaffected, Able, Local, Later],
-    // No longer raised, but older hosts and stored events have it.
-    ClockWrong = "clock-wrong": [],
+    ReleaseTooOld = "release-too-old": [Contact, Unaffected, Able, Local, Later],
     Twin = "twin": [Votes, MayNotice, Unable, Local, Later],
     FileRefused = "file-refused": [File, Unaffected, Able, Local, Later],
     Leaving = "leaving": [Host, MayNotice, Unable, Local, Later],

@@ -91,9 +91,8 @@ impl From<Pair<'_>> for Words {
             Pair::Plain(node) => info(
                 Name::PlainVrrp,
                 format!(
-                    "{node} runs an older release of vipd, or its file differs, so the hosts fall \
-                     back to plain VRRP. Both serve if VRRP is filtered. Give both the same release \
-                     and the same file"
+                    "the file of {node} differs, so the hosts fall back to plain VRRP. Both serve if \
+                     VRRP is filtered. Give both the same file"
                 ),
             )
             .about(node),

@@ -159,7 +159,7 @@ impl View<'_> {
     }
 
     /// Whether a backup has the rank of an unfit host only because of its recovery delay. That is so
-    /// without a key, and with a release before 0.7.0.
+    /// without a key.
     fn is_only_recovering(&self, now: Instant, group: &Group, backup: &NodeState) -> bool {
         let passes = |check: &NodeCheck| check.verdict == Some(true);
         self.answer(now, group, backup.node).is_none()

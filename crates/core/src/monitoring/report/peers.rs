@@ -114,11 +114,14 @@ impl View<'_> {
                 self.host.config().checks_of(&group.config.name).any(|c| c.name == name);
             let is_idle = has_idle && verdict.is_none() && text.is_empty();
             if is_of_group && !is_idle {
-                let mut check = NodeCheck::of_peer(name, verdict, since, text);
-                check.is_refused |= self.refusal(now, node, name).is_some();
-                check.is_new = verdict != Some(true)
+                let is_refused = self
+                    .peer_health
+                    .fact(now, node, Fact::TakesClients { check: name })
+                    .is_some_and(|is| is.fails());
+                let is_new = verdict != Some(true)
                     && self.peer_health.fact(now, node, Fact::NewCheck { check: name }).is_some();
-                all.push(check);
+                let (name, found) = (name.to_owned(), text.to_owned());
+                all.push(NodeCheck { name, verdict, since, found, is_refused, is_new });
             }
         }
         all

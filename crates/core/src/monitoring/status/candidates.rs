@@ -8,7 +8,6 @@ use vipd_formats::wire::peer::health::ProxyState;
 use crate::health::standing::Standing;
 
 use super::Readiness;
-use super::renamed::Penalty;
 
 /// How a node ranks as a candidate for a group, as seen by this node.
 #[allow(clippy::struct_excessive_bools, reason = "each is a key of the JSON")]
@@ -37,8 +36,7 @@ pub struct CandidateStatus {
     /// unknown.
     pub priority: Option<Priority>,
     /// The penalty for failing checks; `None` also if the node is unhealthy.
-    #[serde(flatten, serialize_with = "Penalty::write", deserialize_with = "Penalty::read")]
-    #[cfg_attr(feature = "schema", schemars(with = "Penalty<Option<u8>>"))]
+    #[serde(default)]
     pub penalty: Option<u8>,
     /// The state of its proxy, such as `running` or `stopped`; `None` if unknown.
     #[serde(default)]
@@ -93,19 +91,12 @@ pub struct NodeCheck {
 
 impl NodeCheck {
     /// A check of a database's role says this if it has proof. These words are part of the protocol,
-    /// because hosts with 0.6.0 send and read nothing else.
+    /// because the last release looks for them in the text of a check without a result.
     pub const REFUSAL: &str = "the database refuses clients";
 
     /// Whether it has yet to give its first result.
     pub fn is_awaited(&self) -> bool {
         self.verdict.is_none() && self.found.is_empty()
-    }
-
-    /// The result that another host has sent.
-    pub(crate) fn of_peer(name: &str, verdict: Option<bool>, since: Instant, found: &str) -> Self {
-        let is_refused = verdict.is_none() && found.contains(Self::REFUSAL);
-        let (name, found) = (name.to_owned(), found.to_owned());
-        Self { name, verdict, since, found, is_refused, is_new: false }
     }
 }
 

@@ -9,7 +9,6 @@ pub mod faults;
 pub mod moves;
 mod readiness;
 pub(crate) mod reason;
-pub(crate) mod renamed;
 
 use std::net::IpAddr;
 
@@ -19,7 +18,6 @@ use vipd_formats::types::{Family, Instant, Priority, Version, VoterIx, VrId};
 use vipd_formats::wire::peer::KeyId;
 
 use super::status::moves::Move;
-use super::status::renamed::{Candidates, Epoch};
 use crate::node::event::decisions::Topic;
 use crate::node::event::drain::{DrainPhase, DrainStatus};
 use crate::node::event::fencing::FenceReason;
@@ -87,8 +85,8 @@ pub struct Status {
     /// On a witness: the other clusters in which it votes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub further: Vec<Status>,
-    /// The version of this daemon, such as `0.2.0`. Only 0.1.0 leaves this key out.
-    #[serde(default = "silent_version")]
+    /// The version of this daemon, such as `1.2.3`.
+    #[serde(default)]
     pub version: Option<String>,
     /// The commit from which it was built, as a short hash, or `unknown`.
     #[serde(default)]
@@ -104,11 +102,6 @@ pub struct Status {
     pub keys_of_peers: Vec<(String, Vec<KeyId>)>,
 }
 
-#[allow(clippy::unnecessary_wraps, reason = "the default of an optional field")]
-fn silent_version() -> Option<String> {
-    Some(vipd_formats::wire::peer::build::SILENT_VERSION.to_owned())
-}
-
 /// The build of vipd on another host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -117,7 +110,7 @@ pub struct BuildStatus {
     pub host: String,
     /// Its version.
     pub version: String,
-    /// Its commit, as a short hash, or `unknown`; `None` for version 0.1.0, which names none.
+    /// Its commit, as a short hash, or `unknown`.
     pub commit: Option<String>,
     /// When its last message arrived.
     #[serde(default)]
@@ -429,8 +422,7 @@ pub struct GroupStatus {
     #[serde(default)]
     pub recovering: Option<(Instant, u32)>,
     /// How each node ranks as a candidate for the group.
-    #[serde(flatten, serialize_with = "Candidates::write", deserialize_with = "Candidates::read")]
-    #[cfg_attr(feature = "schema", schemars(with = "Candidates<Vec<CandidateStatus>>"))]
+    #[serde(default)]
     pub candidates: Vec<CandidateStatus>,
     /// What would happen if the holder failed now, as text.
     #[serde(default)]
@@ -678,8 +670,7 @@ pub struct LeaseStatus {
     /// How much longer the holder may hold the group by its last report, in microseconds.
     pub left_us: Option<u64>,
     /// A number that rises with every new holder. It can be used as a fencing token.
-    #[serde(flatten, serialize_with = "Epoch::write", deserialize_with = "Epoch::read")]
-    #[cfg_attr(feature = "schema", schemars(with = "Epoch<u64>"))]
+    #[serde(default)]
     pub epoch: u64,
     /// Whether a node with a higher priority takes the group from a healthy holder.
     pub preempt: bool,

@@ -1,7 +1,6 @@
 //! Whether a backup could take over now, as the status says it.
 
 use serde::{Deserialize, Serialize};
-use vipd_formats::types::Priority;
 
 use crate::health::readiness::Answer;
 use crate::monitoring::message::row::Takeover;
@@ -62,19 +61,13 @@ impl Readiness {
 
 impl Status {
     /// Whether a node could take a group over now. This adds what the monitors have found to the node's own
-    /// answer, which may not have it yet, and never has with an older release.
+    /// answer, which may not have it yet.
     pub fn readiness(&self, group: &GroupStatus, node: &CandidateStatus) -> Readiness {
         if let Some(flaw) = self.flaw(group, &node.node) {
             return Readiness::no(flaw.text.clone());
         }
 
-        // Only a daemon before 0.7.0 leaves it out. In plain VRRP, that knows nothing about its backups.
-        node.readiness.clone().unwrap_or_else(|| {
-            let has_reports = group.lease.is_some() || group.pair.is_some();
-            let is_able =
-                node.priority > Some(Priority::LEAST) || node.is_ready_backup || node.awaits_role;
-            Readiness::of_backup(&node.node, is_able || !has_reports, None)
-        })
+        node.readiness.clone().unwrap_or_default()
     }
 
     /// The first condition whose row says that `node` is not ready for the group.

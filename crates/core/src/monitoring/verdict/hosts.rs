@@ -24,21 +24,14 @@ pub(super) const RESTART: Duration = Duration::from_secs(2);
 const BOOT: Duration = Duration::from_mins(10);
 
 /// Whether another voter has stopped or missed its reports. A long lease waits for it for seconds,
-/// but an operator must not count on it meanwhile. How often it reports depends on its version,
-/// which the core does not know.
+/// but an operator must not count on it meanwhile.
 pub(super) fn is_overdue(status: &Status, voter: &VoterStatus) -> bool {
     let Some(voting) = &status.voting else { return false };
     if voter.me {
         return false;
     }
 
-    let is_old =
-        status.build(&voter.name).is_none_or(|(version, _)| matches!(version, "0.1.0" | "0.2.0"));
-    let period = if is_old {
-        Duration::from_micros(voting.term_us) / 2
-    } else {
-        (Duration::from_micros(voting.renew_us) * 2).min(Lease::SLOW_INTERVAL)
-    };
+    let period = (Duration::from_micros(voting.renew_us) * 2).min(Lease::SLOW_INTERVAL);
     let limit = period + OVERDUE;
     voter.stopped || voter.heard.is_some_and(|at| status.now.since(at) > limit)
 }

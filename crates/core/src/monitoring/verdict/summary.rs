@@ -267,11 +267,10 @@ pub struct Host {
     /// Whether its configuration is the same as on the host that answered; null if that is not
     /// known.
     pub same_file: Option<bool>,
-    /// The version of vipd that runs there, such as `0.2.0`; null if that is not known.
+    /// The version of vipd that runs there, such as `1.2.3`; null if that is not known.
     #[serde(default)]
     pub version: Option<String>,
-    /// The commit from which that was built, as a short hash, or `unknown`. Null without a version,
-    /// and for version 0.1.0, which names none.
+    /// The commit from which that was built, as a short hash, or `unknown`. Null without a version.
     #[serde(default)]
     pub commit: Option<String>,
 }
@@ -287,8 +286,8 @@ pub enum HostState {
     Ready,
     /// A check or its proxy fails, so it takes over only if no other host can, or not at all.
     Unfit,
-    /// It works again and can take over, but `vipctl move` has to wait. Only hosts without a key, or with a
-    /// release before 0.7.0, have this state.
+    /// It works again and can take over, but `vipctl move` has to wait. Only hosts without a key have
+    /// this state.
     Recovering,
     /// It cannot vote or take over now: it has just started, its reports are late, it has no
     /// majority, its interface is down, or it has not been seen to do what the holder does.

@@ -4,8 +4,8 @@ use vipd_formats::types::{Instant, Priority};
 
 use super::*;
 use crate::monitoring::status::{
-    BuildStatus, CandidateStatus, CheckStatus, LeaseStatus, NodeCheck, ProxyStatus, Role, Severity,
-    VoterStatus, VotingStatus,
+    CandidateStatus, CheckStatus, LeaseStatus, NodeCheck, ProxyStatus, Role, Severity, VoterStatus,
+    VotingStatus,
 };
 
 /// A condition about the host `about`, unless that is empty.
@@ -150,13 +150,9 @@ fn a_second_holder_is_as_bad_as_none() {
 
 #[test]
 fn a_host_with_late_reports_does_not_count_for_the_rest_of_a_long_lease() {
-    for (version, silent_ms, state, may_fail) in [
-        ("0.3.0", 400, HostState::Ready, 1),
-        ("0.3.0", 800, HostState::NotReady, 0),
-        ("0.3.0", 3200, HostState::NotReady, 0),
-        ("0.2.0", 1600, HostState::Ready, 1),
-        ("0.2.0", 2100, HostState::NotReady, 0),
-    ] {
+    for (silent_ms, state, may_fail) in
+        [(400, HostState::Ready, 1), (800, HostState::NotReady, 0), (3200, HostState::NotReady, 0)]
+    {
         let mut status = status("warn", [true, true]);
         let heard = Some(status.now);
         status.now += Duration::from_millis(silent_ms);
@@ -173,8 +169,6 @@ fn a_host_with_late_reports_does_not_count_for_the_rest_of_a_long_lease() {
             renew_us: 100_000,
             ..VotingStatus::default()
         });
-        status.builds =
-            vec![BuildStatus { host: "hap2".into(), version: version.into(), commit: None, heard }];
         status.groups[0].lease = Some(LeaseStatus::default());
         status.groups[0].may_fail = Some(1);
         let summary = summary(&status);
@@ -187,12 +181,16 @@ fn a_host_with_late_reports_does_not_count_for_the_rest_of_a_long_lease() {
 
 #[test]
 fn a_holder_whose_database_refuses_clients_is_down() {
-    for (found, expected) in [(NodeCheck::REFUSAL, State::NotServed), ("no answer", State::Ok)] {
+    for (is_refused, expected) in [(true, State::NotServed), (false, State::Ok)] {
         let mut status = status("require", [true, false]);
         status.groups[0].follows_database = true;
-        status.groups[0].candidates[0].checks[0] =
-            NodeCheck::of_peer("web", None, Instant::BOOT, found);
-        assert_eq!(summary(&status).groups[0].state, expected, "{found}");
+        status.groups[0].candidates[0].checks[0] = NodeCheck {
+            name: "web".into(),
+            found: "no answer".into(),
+            is_refused,
+            ..NodeCheck::default()
+        };
+        assert_eq!(summary(&status).groups[0].state, expected, "{is_refused}");
     }
 }
 

@@ -1,7 +1,6 @@
 //! The inputs and outputs of the core.
 
 #[doc(hidden)]
-pub mod activity;
 pub mod decisions;
 pub mod drain;
 pub mod fencing;

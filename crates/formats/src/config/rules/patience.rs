@@ -1,5 +1,5 @@
 //! Finds times that are less patient than the file seems to be. These are only warnings, because
-//! earlier releases accept such files.
+//! such files work.
 
 use std::time::Duration;
 

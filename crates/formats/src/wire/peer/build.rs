@@ -1,7 +1,7 @@
-//! Which version of vipd the other voters run. Operators see that; no decision depends on it.
+//! Which version of vipd the other voters run. Operators see that, and are warned of one that is too old.
 //!
 //! A voter asks each new run of a peer until it knows, and then nothing more is sent. The question
-//! is a datagram of its own kind, which vipd 0.1.0 skips.
+//! is a datagram of its own kind.
 //!
 //! ```text
 //! flags 1 (bit 0: asks), length 1, version, length 1, commit
@@ -15,14 +15,11 @@ use super::codec::{Input, Malformed};
 use super::decisions::{self, Text};
 use crate::types::Instant;
 
-/// The only version that speaks this protocol and does not answer.
-pub const SILENT_VERSION: &str = "0.1.0";
-
 /// The most bytes of a version, and of a commit.
 const LONGEST: usize = 40;
 const ASKS: u8 = 1;
 
-/// After this many questions without an answer, a peer that is heard counts as [`SILENT_VERSION`].
+/// How many questions follow each other quickly.
 const QUESTIONS: u8 = 4;
 /// The least time between these questions.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -32,7 +29,7 @@ const LONG_PAUSE: Duration = Duration::from_secs(10);
 /// A build of vipd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Build {
-    /// Such as `0.2.0`.
+    /// Such as `1.2.3`.
     pub version: Text<LONGEST>,
     /// The short hash of its commit, or `unknown`.
     pub commit: Text<LONGEST>,
@@ -81,8 +78,7 @@ pub struct PeerBuild {
 }
 
 impl PeerBuild {
-    /// The peer was just heard. Returns whether to ask it now. So a peer that is away is not asked,
-    /// and is not taken for one that cannot answer.
+    /// The peer was just heard. Returns whether to ask it now. So a peer that is away is not asked.
     pub fn heard(&mut self, now: Instant) -> bool {
         let is_due = self.told.is_none() && now >= self.ask_at;
         if is_due {
@@ -97,12 +93,9 @@ impl PeerBuild {
         self.told = Some(build);
     }
 
-    /// Its version, and its commit if it has named one. `None` while it is being asked.
-    pub fn known(&self) -> Option<(&str, Option<&str>)> {
-        match &self.told {
-            Some(Build { version, commit }) => Some((version.as_str(), Some(commit.as_str()))),
-            None => (self.questions > QUESTIONS).then_some((SILENT_VERSION, None)),
-        }
+    /// `None` while it is being asked.
+    pub fn known(&self) -> Option<Build> {
+        self.told
     }
 }
 
@@ -148,15 +141,15 @@ mod tests {
         assert_eq!(peer.known(), None);
         peer.told(build());
         assert_eq!(questions(&mut peer, 60), 0);
-        assert_eq!(peer.known(), Some(("0.2.0", Some("0123abc"))));
+        assert_eq!(peer.known(), Some(build()));
     }
 
     #[test]
-    fn a_peer_that_never_answers_counts_as_the_first_version_and_is_rarely_asked() {
+    fn a_peer_that_never_answers_is_rarely_asked() {
         let mut peer = PeerBuild::default();
         assert_eq!(questions(&mut peer, 60), 10);
-        assert_eq!(peer.known(), Some(("0.1.0", None)));
+        assert_eq!(peer.known(), None);
         peer.told(build());
-        assert_eq!(peer.known(), Some(("0.2.0", Some("0123abc"))));
+        assert_eq!(peer.known(), Some(build()));
     }
 }

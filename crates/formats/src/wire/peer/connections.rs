@@ -5,7 +5,7 @@
 //! replaced by the next one about the same buckets, and a change costs no more than one bucket.
 //!
 //! What does not fit into the datagram of a bucket continues in an overflow bucket, whose number is
-//! [`BUCKETS`] higher. Releases before 0.3.0 drop every list that includes one.
+//! [`BUCKETS`] higher.
 //!
 //! ```text
 //! list    version 8, total 4, first bucket 2, last bucket 2, then blocks to the end

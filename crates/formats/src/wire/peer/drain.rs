@@ -11,7 +11,7 @@
 //! 5 details   flags 1 (bit 0: is automatic, 1: has local clients), length 1, the remaining clients
 //! ```
 //!
-//! Groups and nodes are sent as hashes of their names, see `decisions`. 0.3.0 skips the last two kinds.
+//! Groups and nodes are sent as hashes of their names, see `decisions`.
 
 use serde::{Deserialize, Serialize};
 
@@ -153,7 +153,7 @@ impl DrainPhase {
 /// Why a node cannot take part in a drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Obstacle {
-    /// It does not answer, as older releases never do.
+    /// It does not answer.
     Silent,
     /// Its gate does not work.
     NoGate,
@@ -179,8 +179,7 @@ pub enum Obstacle {
     ProxyEnded,
     /// The new holder has stopped, and no host is left to serve.
     HolderStopped,
-    /// Its network card joins TCP segments in a way that cannot be passed on. Before 0.6.0, a node skips an
-    /// entry with this obstacle, and so takes the sender for silent.
+    /// Its network card joins TCP segments in a way that cannot be passed on.
     LargeReceive,
 }
 

@@ -22,7 +22,7 @@ pub enum Fact<'a> {
     // These are sent as a `CheckHealth`: see `Fact::entry`.
     /// Whether it can serve the group. If not, the text says why.
     CanServe { group: &'a str },
-    /// The text is the name of its standing. Since 0.5.0.
+    /// The text is the name of its standing.
     Standing { group: &'a str },
     /// Whether the cloud sends the group to it.
     Attached { group: &'a str },
@@ -30,33 +30,33 @@ pub enum Fact<'a> {
     Conflict { group: &'a str },
     /// The check finds its proxy full. It is sent in the same way.
     Full { check: &'a str },
-    /// Whether the check finds a server of HAProxy up. Since 0.7.0, the text may be [`Fact::TAKEN_OUT`].
+    /// Whether the check finds a server of HAProxy up. The text may be [`Fact::TAKEN_OUT`].
     Servers { check: &'a str },
-    /// The text has the backends without a server, separated by spaces. Since 0.6.0.
+    /// The text has the backends without a server, separated by spaces.
     LostBackends { check: &'a str },
-    /// The text has one part of the backends with a checked server up: see [`BackendId`]. Since 0.7.0.
+    /// The text has one part of the backends with a checked server up: see [`BackendId`].
     WorkingBackends { check: &'a str, part: usize },
     /// Whether it could take the group over now; no verdict if that is not known yet. The text has the
-    /// name of the requirement that is not met, and the names of what it concerns. Since 0.7.0.
+    /// name of the requirement that is not met, and the names of what it concerns.
     Ready { group: &'a str },
-    /// Whether the database takes clients, as far as this check of its role knows. Since 0.7.0.
+    /// Whether the database takes clients, as far as this check of its role knows.
     TakesClients { check: &'a str },
     /// A reload has added or changed the check, and it has not passed on any host. It is sent, as
-    /// failing, only while that lasts. Since 0.7.0.
+    /// failing, only while that lasts.
     NewCheck { check: &'a str },
 
     // These take the place of the group in a `NoticeEntry::Ports`.
-    /// The ports of its own proxy. Since 0.5.0.
+    /// The ports of its own proxy.
     OwnPorts { group: &'a str },
-    /// How the holder has replied to it on the watched port of the floating addresses. Since 0.7.0.
+    /// How the holder has replied to it on the watched port of the floating addresses.
     FloatingPort { group: &'a str },
 
     // These are the subjects of a `NoticeEntry::Fact`.
     /// It has the condition with this name, which all hosts show.
     Fault { condition: &'a str },
-    /// That condition concerns this group. Without any such fact, it concerns all. Since 0.7.0.
+    /// That condition concerns this group. Without any such fact, it concerns all.
     FaultOfGroup { condition: &'a str, group: &'a str },
-    /// It has a condition that keeps it from serving the group well. Since 0.7.0.
+    /// It has a condition that keeps it from serving the group well.
     Flawed { group: &'a str },
     /// The holder advertises other addresses than it has in its file.
     OtherAddresses { group: &'a str },
@@ -67,7 +67,7 @@ pub enum Fact<'a> {
     /// It will send the all-clear for the group.
     Incident { group: &'a str },
     /// It has a warning about the group, so not all is well. The text says which, and is empty for a
-    /// moment after the last one. Since 0.7.0.
+    /// moment after the last one.
     Warns { group: &'a str },
     /// It has alerts sent to the hook, since that time.
     Sends { hook: &'a str },
@@ -75,14 +75,14 @@ pub enum Fact<'a> {
     Tries { hook: &'a str },
     /// The hook has worked for it at that time.
     Works { hook: &'a str },
-    /// It has delivered an alert of this kind, which was raised at that time. Since 0.6.0, the kind may
+    /// It has delivered an alert of this kind, which was raised at that time. The kind may
     /// also be the subject of a minor warning.
     Sent { hook: &'a str, group: &'a str, kind: &'a str },
-    /// The hook has been told of this trouble, which has not ended. Since 0.7.0.
+    /// The hook has been told of this trouble, which has not ended.
     Stands { hook: &'a str, group: &'a str, trouble: &'a str },
-    /// The last alert that any host has delivered is an alarm. Since 0.5.0.
+    /// The last alert that any host has delivered is an alarm.
     LastAlarm { hook: &'a str, group: &'a str },
-    /// It is an all-clear. Since 0.5.0.
+    /// It is an all-clear.
     LastAllClear { hook: &'a str, group: &'a str },
 }
 
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn the_facts_of_earlier_releases_keep_their_numbers() {
+    fn the_facts_keep_their_numbers() {
         let [group, check, hook] = ["g", "c", "h"];
         for (fact, name) in [
             (Fact::CanServe { group }, "group g"),

@@ -1,5 +1,4 @@
-//! What a node tells the others so that the holder can decide on a handover. Releases before 0.4.0
-//! skip it.
+//! What a node tells the others so that the holder can decide on a handover.
 //!
 //! ```text
 //! group 8, wants 1, checks of its turn 4, moves 1, seconds of its pause 2

@@ -201,7 +201,7 @@ pub enum Payload {
         /// The node.
         node: VoterIx,
     },
-    /// What is to become of the power of a node. About no group; vipd 0.1.0 skips it.
+    /// What is to become of the power of a node. About no group.
     PowerGoal {
         /// The node.
         node: VoterIx,
@@ -239,7 +239,7 @@ pub enum Payload {
     /// The sender is about to restart, and the majority needs its vote. Holders renew their leases for
     /// as long as that may take.
     Restarting,
-    /// The sender wants a record with a longer term for restarts. vipd 0.1.0 never says so.
+    /// The sender wants a record with a longer term for restarts. It gets one only if every voter says so.
     LongRestarts,
     /// What the sender sees on a network of the clients. A group is named inside.
     ClientProbe(client_probe::ProbeReport),

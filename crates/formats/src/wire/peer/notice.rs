@@ -1,5 +1,5 @@
 //! What a node tells the others so that they can tell people. A host that learns from them that it lacks
-//! a port or a route is also chosen last. Releases before 0.4.0 skip them.
+//! a port or a route is also chosen last.
 //!
 //! ```text
 //! 0 fact    subject 8, age in milliseconds 8, length of the detail 1, the detail

@@ -1,4 +1,4 @@
-//! What the nodes of a group without a lease tell each other. Releases before 0.3.0 skip it.
+//! What the nodes of a group without a lease tell each other.
 //!
 //! ```text
 //! group 8, then

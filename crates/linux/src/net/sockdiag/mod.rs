@@ -3,7 +3,6 @@
 //! The messages are those of the kernel's `sock_diag` (`include/uapi/linux/inet_diag.h`).
 
 pub(super) mod closing;
-mod deprecated;
 mod local_clients;
 pub mod new_clients;
 pub mod proxy;
@@ -24,8 +23,6 @@ use super::netlink::attributes::{Bytes, u32_value};
 use super::netlink::socket::{End, Limit, NetlinkSocket, Request};
 
 pub use closing::{Ended, end_connections};
-#[allow(deprecated, reason = "this keeps the name of 0.5.0")]
-pub use deprecated::activity;
 pub use local_clients::local_use;
 
 /// For up to this many addresses the kernel gets one request each; for more, one request for all

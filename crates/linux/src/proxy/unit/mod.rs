@@ -22,7 +22,7 @@ use vipd_core::node::event::{ProxyEvent, ProxyNotice, UnitJob};
 use crate::process::pidfd::{self, Pidfd};
 use crate::process::root::Verb;
 use crate::proxy::{Deadline, GRACE, Orders, Report, Request, Settings, Target, boxed};
-use crate::system::systemd_job::Boot;
+use crate::system::boot::Boot;
 
 use bus::Session;
 use control::order;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use vipd_core::health::check::{CheckResult, Debounce};
+use vipd_core::health::check::CheckResult;
+use vipd_core::health::runs::Debounce;
 use vipd_core::node::event::Event;
 use vipd_formats::config::{Check, Config, Effect, Probe};
 use vipd_formats::types::Instant;

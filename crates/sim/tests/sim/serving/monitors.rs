@@ -68,7 +68,7 @@ impl Story {
         }
         running.monitor.complete(&mut status);
         for voter in self.world.config.voters() {
-            let (host, version) = (voter.name.to_owned(), "0.4.0".to_owned());
+            let (host, version) = (voter.name.to_owned(), env!("CARGO_PKG_VERSION").to_owned());
             status.builds.push(BuildStatus { host, version, commit: None, heard: running.heard });
         }
         status
