@@ -304,7 +304,8 @@ fn run_checks(rig: &mut Rig, before: &Config, now: &Config) {
         .filter(|check| !before.checks.contains(check))
         .map(|check| check.name.clone())
         .collect();
-    for _ in 0..8 {
+    // A group without a lease listens for three seconds before it starts its proxy.
+    for _ in 0..16 {
         pass_checks(rig, now, &Vec::from_iter(std::mem::take(&mut pending)));
         rig.wait(ms(500));
         let requested = rig.take().into_iter().filter_map(|effect| match effect {

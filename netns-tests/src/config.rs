@@ -157,6 +157,11 @@ impl Config {
     }
 }
 
+/// A text of [`Config`] without the `interval` that it gives a group by itself, so that a test can append one.
+pub fn without_interval(text: &str) -> String {
+    text.replacen("interval = \"100ms\"\n", "", 1)
+}
+
 impl Display for Config {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         writeln!(f, "[cluster]\nname = {:?}", self.name)?;

@@ -46,7 +46,9 @@ fn a_good_configuration_is_explained() -> Result {
 fn every_mistake_is_shown_with_its_place_and_a_correction() -> Result {
     let lab = Lab::new("check-bad")?;
     let host = lab.host("hap1", &[])?;
-    let text = good_file().replace("vrid", "vird").replace("192.168.34.85/24", "192.168.34.85")
+    let text = netns_tests::config::without_interval(&good_file())
+        .replace("vrid", "vird")
+        .replace("192.168.34.85/24", "192.168.34.85")
         + "interval = 100\n";
     let bad = check(&host, &text, &[])?;
     assert_eq!(bad.status.code(), Some(1), "{bad:?}");

@@ -50,6 +50,13 @@ fn apply(cluster: &mut ThreeNodes, text: &str, more: &[&str]) -> Result<String> 
     cluster.ctl(0, &[&["apply", "--yes", &file], more].concat())
 }
 
+fn with_version(file: &str, version: u8) -> String {
+    format!(
+        "{}version = {version}\ninterval = \"1s\"\n",
+        netns_tests::config::without_interval(file)
+    )
+}
+
 #[test]
 fn a_host_that_was_away_takes_the_file_unless_its_own_was_edited() -> Result {
     let mut cluster = started("away")?;
@@ -110,8 +117,7 @@ fn a_file_is_refused_if_a_host_that_runs_would_not_get_it() -> Result {
     wait_until("a message of hap2", 10 * SECOND, || {
         Ok(cluster.vipd(0).status()?["builds"][0]["heard"].is_u64())
     })?;
-    let new =
-        cluster.hosts[0].write("new.toml", &format!("{old}version = 2\ninterval = \"1s\"\n"))?;
+    let new = cluster.hosts[0].write("new.toml", &with_version(&old, 2))?;
     let refused = cluster.vipd(0).ctl(&["apply", "--yes", &new.to_string_lossy()])?;
     let text = printed(&refused);
     assert!(!refused.status.success() && text.contains("TCP port 8112"), "{text}");
@@ -134,8 +140,7 @@ fn a_host_with_another_key_is_not_taken_for_one_behind_a_firewall() -> Result {
         wait_until("the start of vipd", FOLLOW, || Ok(cluster.vipd(n).status().is_ok()))?;
     }
 
-    let new =
-        cluster.hosts[0].write("new.toml", &format!("{old}version = 2\ninterval = \"1s\"\n"))?;
+    let new = cluster.hosts[0].write("new.toml", &with_version(&old, 2))?;
     let refused = cluster.vipd(0).ctl(&["apply", "--yes", &new.to_string_lossy()])?;
     let text = printed(&refused);
     assert!(!refused.status.success() && text.contains("hap2 has another cluster key"), "{text}");
@@ -164,7 +169,7 @@ fn other_adverts_are_refused_while_a_host_would_miss_them() -> Result {
         let seen = cluster.vipd(0).ctl(&["doctor", "--node", "hap1", &file.to_string_lossy()])?;
         Ok(printed(&seen).contains("cannot connect to TCP port 8112"))
     })?;
-    let new = format!("{old}version = 2\ninterval = \"1s\"\n");
+    let new = with_version(&old, 2);
     let path = cluster.hosts[0].write("new.toml", &new)?;
     let apply = ["apply", "--yes", &path.to_string_lossy()];
     for is_off in [false, true] {
@@ -190,8 +195,7 @@ fn other_adverts_are_refused_while_a_host_would_miss_them() -> Result {
 #[test]
 fn a_host_that_could_connect_fetches_other_adverts_before_it_takes_over() -> Result {
     let mut cluster = ThreeNodes::new("fetches", Kind::Vrrp)?;
-    let with =
-        |version| format!("{}version = {version}\ninterval = \"1s\"\n", cluster.config_of(&[0, 1]));
+    let with = |version| with_version(&cluster.config_of(&[0, 1]), version);
     let (old, new) = (with(2), with(3));
     for (n, role) in [(0, "active"), (1, "backup")] {
         cluster.start_with(n, &old)?;

@@ -139,7 +139,7 @@ fn the_manuals_lines_for_the_list_of_root_work_under_a_strict_umask() -> Result 
 
     type_line(web1, lines.lines().next().expect("a line"));
     let refusal = web1.sh("runuser -u vipd -- vipctl check 2>&1 || true");
-    assert!(refusal.contains("chmod 644 /etc/vipd/allowed"), "{refusal}");
+    assert!(refusal.contains("chmod 640 /etc/vipd/allowed"), "{refusal}");
 
     type_line(web1, &lines);
     web1.sh("runuser -u vipd -- cat /etc/vipd/allowed");

@@ -236,7 +236,7 @@ fn two_hosts_change_from_fencing_to_plain_vrrp_and_back() -> Result {
     let (mut rig, holder, monitor, strict) = start_with_fencing("pair", 2)?;
     let (name, from) = (rig.name(holder), Stamp::now());
     let plain = rig.cluster.builder_of(&[0, 1]).safety(Safety::Vrrp).text();
-    let plain = plain + "interval = \"400ms\"\n";
+    let plain = netns_tests::config::without_interval(&plain) + "interval = \"400ms\"\n";
     for first in [holder, 1 - holder] {
         for (file, safety) in [(&plain, "vrrp"), (&strict, "lease+fence")] {
             for n in [first, 1 - first] {

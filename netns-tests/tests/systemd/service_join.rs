@@ -142,7 +142,7 @@ fn a_new_host_joins_with_a_token_that_works_once() -> Result {
     assert_eq!(joined.matches("loaded").count(), 3, "{joined}");
     new.sh(SAME_FILE);
     let modes = "stat -c '%a %U' /etc/vipd/vipd.toml /etc/vipd/secret";
-    assert_eq!(new.sh(modes), "644 root\n600 vipd");
+    assert_eq!(new.sh(modes), "640 root\n600 vipd");
     let files: Vec<_> = machines.iter().map(|host| host.sh("cat /etc/vipd/vipd.toml")).collect();
     assert!(files[0].starts_with("# The load balancers") && files[0].contains("priority = 77"));
     assert!(files.iter().all(|file| *file == files[0]), "{files:?}");

@@ -20,7 +20,8 @@ impl Pair {
     /// A pair with the times of `vipctl init`, in which hap2 serves although its priority is lower.
     fn start(label: &str) -> Result<Self> {
         let mut nodes = ThreeNodes::new(label, Kind::Vrrp)?;
-        let text = nodes.config_of(&[0, 1]) + "interval = \"1s\"\n";
+        let text = netns_tests::config::without_interval(&nodes.config_of(&[0, 1]))
+            + "interval = \"1s\"\n";
         let mut databases = Vec::new();
         for n in 0..2 {
             databases.push(Database::start(&nodes.hosts[n], PORT)?);

@@ -200,7 +200,7 @@ mod tests {
         assert_eq!(env, ["VIPD_REASON=aid, id", &format!("PATH={PATH}"), "LANG=C.UTF-8"]);
         assert!(!options.input);
         let other = permit_with("script root /bin/true", &["/bin/true"], &[(RECIPIENT, "/etc/a")]);
-        assert!(other.unwrap_err().ends_with("script root recipient=/etc/a /bin/true"));
+        assert!(other.unwrap_err().starts_with("root has not allowed it"));
     }
 
     #[test]
