@@ -28,6 +28,8 @@ mod migrate;
 mod moving;
 mod node;
 mod peers;
+mod polling;
+mod properties;
 mod removal;
 mod replay;
 mod report;

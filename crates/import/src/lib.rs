@@ -14,6 +14,7 @@ mod lease;
 mod notes;
 mod pacemaker;
 mod plan;
+pub mod shell;
 mod text;
 mod write;
 

@@ -1,7 +1,7 @@
 //! Reads files in any encoding that extends ASCII. Comments are often in such a one, and a password
 //! must keep its bytes.
 
-use vipd_formats::wire::text::{BYTE_ORDER_MARK, NotUtf8, is_utf16};
+use vipd_formats::wire::text::{NotUtf8, bytes_without_mark, is_utf16};
 
 /// A byte that is not UTF-8 becomes the character with this number added, which is for private use.
 const RAW: u32 = 0x10_ff00;
@@ -15,7 +15,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<String, String> {
         return Err("it has a zero byte, so it is no text in UTF-8".to_owned());
     }
     let mut text = String::new();
-    for part in bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes).utf8_chunks() {
+    for part in bytes_without_mark(bytes).utf8_chunks() {
         text += part.valid();
         text.extend(
             part.invalid().iter().filter_map(|byte| char::from_u32(RAW + u32::from(*byte))),

@@ -6,17 +6,16 @@ use vipd_core::commands::rollout::file;
 use vipd_core::commands::rollout::report::FileState;
 use vipd_core::monitoring::status::Status;
 use vipd_formats::config;
-use vipd_linux::system::clock;
 
 use crate::api::client::Client;
 use crate::cli::tools::{ApplyOptions, MigrateArgs};
 use crate::cli::{CONFIG_FILE, Common};
 use crate::ctl::apply::apply_text;
 use crate::ctl::failure::Failure;
+use crate::ctl::polling::poll_until;
 
 /// How long the hosts may take to agree, besides the term of the lease.
 const LIMIT: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// Refuses an installed file that is not the one in force. The commands start from that file, so they
 /// would pass somebody's draft on to all hosts.
@@ -52,12 +51,8 @@ pub(super) async fn wait_for(
     is_done: impl Fn(&Status) -> bool,
     missing: &str,
 ) -> Result<(), Failure> {
-    let end = clock::now() + LIMIT + config::Lease::LONGEST;
-    while !is_done(&client.status().await?) {
-        if clock::now() >= end {
-            return Err(Failure::Other(format!("{missing}. `vipctl status` says more")));
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
-    Ok(())
+    let ask =
+        async || client.status().await.map(|status| is_done(&status).then_some(())).transpose();
+    let done = poll_until(LIMIT + config::Lease::LONGEST, ask).await;
+    Ok(done.ok_or_else(|| Failure::Other(format!("{missing}. `vipctl status` says more")))??)
 }

@@ -2,13 +2,12 @@
 //!
 //! All hosts get the same file, with plain VRRP, so that they work together with those that still run
 //! keepalived. `sources` converts the files, and `record` passes them on to the other hosts. `plan`
-//! shows the steps, `install` and `units` carry them out, and `ready` judges the result. `finish` ends
+//! shows the steps, `install` and `units` carry them out, and `ready` tests vipd. `finish` ends
 //! the migration, and `rest` says what is left to do. `undo` goes back, unless `obstacles` finds a reason
-//! against it, and `outcome` judges that. The command keeps no state of its own, so it can be repeated at
+//! against it. `outcome` judges both switches. The command keeps no state of its own, so it can be repeated at
 //! any step.
 
 mod change;
-mod commands;
 mod finish;
 mod install;
 mod obstacles;
@@ -18,6 +17,7 @@ mod ports;
 mod ready;
 mod record;
 mod rest;
+mod scripts;
 mod sources;
 mod ties;
 mod undo;
@@ -36,9 +36,9 @@ use vipd_linux::state::secret;
 
 use crate::api::client::Client;
 use crate::api::output::Verdict;
-use crate::api::summary::{Level, Summary};
 use crate::cli::tools::MigrateArgs;
 use crate::cli::{self, CONFIG_FILE, Common, exit};
+use vipd_core::monitoring::verdict::{Level, Summary};
 
 use vipd_linux::process::program;
 
@@ -230,7 +230,7 @@ async fn test_installed(
     checked.map_err(|printed| stop(format!("`vipctl check` has found errors:\n{printed}")))?;
     let mut before = Before::of(&plan.local).await;
     if args.force {
-        before.ports.clear();
+        before.baseline.ports.clear();
     } else if let Some(why) = before.obstacle(plan, &verdicts::Verdicts::read().await) {
         return Err(stop(why));
     }
@@ -275,7 +275,6 @@ async fn switch(
     let switched = async {
         units.switch_to_vipd(plan.has_lvs()).await?;
         let summary = ready::wait_for_vipd(&client, &plan.local, before).await?;
-        ports::wait_for(&before.ports).await?;
         check_surroundings(&client, plan).await.map(|()| summary)
     };
     let why = match switched.await {
@@ -288,11 +287,9 @@ async fn switch(
             "keepalived does not run either, so this host cannot serve: {why}\nRepair that, and run \
              `vipctl migrate --undo`"
         ),
-        Ok(()) => match ready::wait_for_keepalived(&plan.local, before).await {
-            Some(ip) => format!(
-                "keepalived runs again, but no host answers for {ip}. See `journalctl -u keepalived`"
-            ),
-            None => "keepalived runs again, as before. Repair the cause, and repeat this command"
+        Ok(()) => match before.baseline.wait_for_keepalived(&plan.local).await {
+            Err(fault) => fault.to_string(),
+            Ok(()) => "keepalived runs again, as before. Repair the cause, and repeat this command"
                 .to_owned(),
         },
     };

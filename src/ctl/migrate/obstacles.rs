@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use vipd_formats::config::{Config, Group, Node, Run, Transport};
+use vipd_import::shell::effects::Commands;
 
 use crate::ctl::doctor::service::Service;
 use crate::ctl::init::watch;
 use crate::ctl::peers::{Peers, Port};
 
-use super::commands::{Commands, read_script};
 use super::record::Record;
+use super::scripts::read_script;
 use super::units::{State, Unit};
 
 const ALL_AT_ONCE: &str =

@@ -1,43 +1,26 @@
 //! Notes what works while keepalived runs, and waits until the same works with vipd.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use jiff::Timestamp;
 use vipd_core::monitoring::status::{GroupStatus, Role, Status};
 use vipd_formats::config::{Check, Config, Effect};
-use vipd_linux::check::neighbour::owner;
 use vipd_linux::check::{ProbeError, Prober};
 use vipd_linux::net::local::is_here;
-use vipd_linux::system::clock;
 
 use crate::api::client::Client;
-use crate::api::summary::Summary;
+use vipd_core::monitoring::verdict::Summary;
 
+use super::outcome::{Address, Baseline, Fault, start_delay, takeover_time};
 use super::plan::Plan;
-use super::ports::{self, Answering};
 use super::units::{State, Unit, VIPD};
 use super::verdicts::Verdicts;
-
-/// The pause between two looks. A switch may limit ARP.
-pub(super) const PAUSE: Duration = Duration::from_millis(250);
-/// How long a machine may take to answer for an address.
-pub(super) const ANSWER_TIME: Duration = Duration::from_millis(500);
-/// The first address of so many groups is asked for.
-pub(super) const MOST_ASKED: usize = 8;
-/// The time for vipd to start, besides the delays in its configuration.
-pub(super) const START_TIME: Duration = Duration::from_secs(30);
-/// Two holders for longer than this are no handover.
-pub(super) const LONGEST_OVERLAP: Duration = Duration::from_secs(3);
 
 /// What has worked before the switch.
 #[derive(Debug, Default)]
 pub(super) struct Before {
-    /// The groups that were served, each with an address that answered.
-    served: Vec<(String, IpAddr)>,
-    pub(super) ports: Vec<Answering>,
+    pub(super) baseline: Baseline,
     passing: BTreeSet<String>,
     /// The passing checks that may fail once this host is a backup, because a notify script may stop
     /// the service then. They do not keep the host from taking over.
@@ -46,30 +29,13 @@ pub(super) struct Before {
     pub(super) failing: Vec<(Check, ProbeError)>,
 }
 
-pub(super) async fn answers(ip: IpAddr) -> bool {
-    is_here(ip) || owner(ip, &[], ANSWER_TIME).await.is_some()
-}
-
 impl Before {
-    /// Asks for the addresses.
-    async fn of_addresses(config: &Config) -> Self {
-        let mut before = Self::default();
-        for group in config.groups.iter().take(MOST_ASKED) {
-            let Some(first) = group.addresses.iter().find(|address| !address.derived) else {
-                continue;
-            };
-            if answers(first.ip).await {
-                before.served.push((group.name.clone(), first.ip));
-            }
-        }
-        before
-    }
-
     /// Asks for the addresses, and runs each check of this host once.
     pub(super) async fn of(local: &Config) -> Self {
         let run = async |check: &Check| Prober::for_check(check).probe(check.timeout).await;
         let results = join_all(local.checks.iter().map(run)).await;
-        let mut before = Self::of_addresses(local).await;
+        let mut before =
+            Self { baseline: Baseline::under_keepalived(local).await, ..Self::default() };
         for (check, result) in local.checks.iter().zip(results) {
             match result {
                 Ok(_) => drop(before.passing.insert(check.name.clone())),
@@ -77,8 +43,7 @@ impl Before {
             }
         }
 
-        for (group, ip) in &before.served {
-            before.ports.extend(ports::answering(*ip).await);
+        for Address { group, ip, .. } in &before.baseline.addresses {
             if is_here(*ip) && !local.hooks.is_empty() {
                 let checks = local.checks_of(group).filter(|check| check.effect != Effect::Require);
                 before.for_holder.extend(checks.map(|check| check.name.clone()));
@@ -115,16 +80,6 @@ impl Before {
         })
     }
 
-    /// The first address that has answered before, and does not now.
-    pub(super) async fn unanswered(&self) -> Option<IpAddr> {
-        for (_, ip) in &self.served {
-            if !answers(*ip).await {
-                return Some(*ip);
-            }
-        }
-        None
-    }
-
     /// What does not work yet in a group.
     fn missing_in(&self, group: &GroupStatus) -> Option<String> {
         let name = &group.name;
@@ -143,15 +98,9 @@ impl Before {
         if !matches!(group.role, Role::Active | Role::Backup) {
             return Some(format!("{name} is not ready: {}", group.why));
         }
-        let was_served = self.served.iter().any(|(served, _)| served == name);
+        let was_served = self.baseline.addresses.iter().any(|address| address.group == *name);
         (was_served && group.active.is_none()).then(|| format!("no host serves {name}"))
     }
-}
-
-/// How long a backup listens before it takes over, at most.
-pub(super) fn takeover_time(config: &Config) -> Duration {
-    let longest = config.groups.iter().map(|group| group.interval.duration()).max();
-    3 * longest.unwrap_or_default() + Duration::from_secs(1).max(longest.unwrap_or_default())
 }
 
 fn second_holder(summary: &Summary) -> Option<String> {
@@ -170,73 +119,37 @@ pub(super) async fn wait_for_vipd(
     config: &Config,
     before: &Before,
 ) -> Result<Summary, String> {
-    let delay = config.groups.iter().map(|group| group.start_delay).max().unwrap_or_default();
-    let checks = config.checks.iter().map(|check| check.timeout).max().unwrap_or_default();
-    let end = clock::now() + START_TIME + delay + checks + 3 * takeover_time(config);
+    let slowest_check = config.checks.iter().map(|check| check.timeout).max().unwrap_or_default();
     let restarts = Unit::read(VIPD).await?.restarts;
-    let (mut ready_since, mut overlap_since) = (None, None);
-    loop {
-        let unit = Unit::read(VIPD).await?;
+
+    let judge = async || {
+        let unit = Unit::read(VIPD).await.map_err(Fault::Ended)?;
         if unit.state == State::Failed || unit.restarts > restarts {
-            return Err("vipd does not start".to_owned());
+            return Err(Fault::Ended("vipd does not start".to_owned()));
         }
-        let now = clock::now();
-        let missing = match client.status().await {
-            Err(error) => error.to_string(),
-            Ok(status) => match look(&status, before).await {
-                Ok(summary) if now >= *ready_since.get_or_insert(now) + takeover_time(config) => {
-                    return Ok(summary);
-                }
-                Ok(_) => {
-                    overlap_since = None;
-                    tokio::time::sleep(PAUSE).await;
-                    continue;
-                }
-                Err(Missing::OneHolder(why))
-                    if now >= *overlap_since.get_or_insert(now) + LONGEST_OVERLAP =>
-                {
-                    return Err(why);
-                }
-                Err(Missing::OneHolder(why) | Missing::Other(why)) => why,
-            },
-        };
-        ready_since = None;
-        if now >= end {
-            return Err(missing);
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
+        let status = client.status().await.map_err(|error| Fault::Unserved(error.to_string()))?;
+        judge_status(&status, before).await
+    };
+
+    let delay = start_delay(config) + slowest_check;
+    before.baseline.wait(takeover_time(config), delay, judge).await.map_err(|fault| match fault {
+        Fault::Port(why) => format!("{why}. If no client needs that port, add --force"),
+        Fault::Ended(why) | Fault::Unserved(why) | Fault::TwoHolders(why) => why,
+    })
 }
 
-/// Why vipd is not ready.
-enum Missing {
-    OneHolder(String),
-    Other(String),
-}
-
-async fn look(status: &Status, before: &Before) -> Result<Summary, Missing> {
+async fn judge_status(status: &Status, before: &Before) -> Result<Summary, Fault> {
     let summary = Summary::new(status, Timestamp::now(), None);
-    let summary = summary.ok_or_else(|| Missing::Other("vipd has no cluster".to_owned()))?;
+    let summary = summary.ok_or_else(|| Fault::Unserved("vipd has no cluster".to_owned()))?;
+
     if let Some(why) = second_holder(&summary) {
-        return Err(Missing::OneHolder(why));
+        return Err(Fault::TwoHolders(why));
     }
     if let Some(why) = status.groups.iter().find_map(|group| before.missing_in(group)) {
-        return Err(Missing::Other(why));
+        return Err(Fault::Unserved(why));
     }
-    match before.unanswered().await {
-        Some(ip) => Err(Missing::Other(format!("no host answers for {ip}"))),
+    match before.baseline.unanswered().await {
+        Some(ip) => Err(Fault::Unserved(format!("no host answers for {ip}"))),
         None => Ok(summary),
-    }
-}
-
-/// Waits until the addresses answer again after keepalived has started. Returns one that does not.
-pub(super) async fn wait_for_keepalived(config: &Config, before: &Before) -> Option<IpAddr> {
-    let end = clock::now() + START_TIME + takeover_time(config);
-    loop {
-        let ip = before.unanswered().await?;
-        if clock::now() >= end {
-            return Some(ip);
-        }
-        tokio::time::sleep(PAUSE).await;
     }
 }

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use vipd_formats::config::{Check, Config, Group, Hook, On, Probe, Product, Proxy, ProxyKind, Run};
+use vipd_import::shell::effects::Commands;
 
 use crate::ctl::doctor::new_checks::NewChecks;
 use crate::ctl::doctor::proposals::propose;
@@ -14,7 +15,7 @@ use crate::ctl::doctor::service::Service;
 use crate::ctl::init::GRACEFUL;
 use crate::ctl::init::watch::{blind_spots, candidates, installed, proxy_line};
 
-use super::commands::Commands;
+use super::scripts::read_script;
 use super::units::Unit;
 
 /// A group without a `proxy`, and the service of this host that its clients reach.
@@ -76,7 +77,8 @@ fn has_proxy(config: &Config, group: &Group) -> bool {
 }
 
 fn served_groups<'a>(config: &'a Config, services: &'a [Service]) -> Vec<Served<'a>> {
-    let hooks: Vec<_> = config.hooks.iter().map(Commands::of_hook).collect();
+    let hooks: Vec<_> =
+        config.hooks.iter().map(|hook| Commands::of_hook(hook, read_script)).collect();
     // On a backup, a notify script may have stopped the service.
     let is_started = |service: &Service| hooks.iter().any(|hook| hook.starts(&service.unit));
 
@@ -111,7 +113,7 @@ fn may_need_one_host(config: &Config, unit: &str) -> bool {
     let is_no_proxy =
         matches!(Product::named(unit), Product::Dns | Product::Database | Product::Unknown);
     let mut of_backup = config.hooks.iter().filter(|hook| hook.is_own_script_for(&[On::Backup]));
-    is_no_proxy && of_backup.any(|hook| Commands::of_hook(hook).stops(unit))
+    is_no_proxy && of_backup.any(|hook| Commands::of_hook(hook, read_script).stops(unit))
 }
 
 /// A unit that runs only on a holder can belong to only one group.
@@ -154,7 +156,7 @@ fn gets_unit(config: &Config, served: &[Served<'_>], group: &Group, unit: &str) 
 
 impl Replaced {
     fn add_check(&mut self, check: &Check, unit: &str) {
-        let (name, commands) = (&check.name, Commands::of_check(check));
+        let (name, commands) = (&check.name, Commands::of_check(check, read_script));
         let is_of_unit = matches!(&check.what, Probe::Unit(watched) if watched == unit);
 
         if is_of_unit || commands.looks_for(unit) {
@@ -171,7 +173,7 @@ impl Replaced {
     }
 
     fn add_hook(&mut self, hook: &Hook, units: &BTreeSet<&str>) {
-        let (name, commands) = (&hook.name, Commands::of_hook(hook));
+        let (name, commands) = (&hook.name, Commands::of_hook(hook, read_script));
         let place = format!("{} of the hook {name}", commands.place().unwrap_or("the command"));
         let is_of_package = hook.what.target().starts_with("/usr/lib/vipd/");
 

@@ -1,9 +1,11 @@
 //! Finds the units that systemd ties to keepalived. keepalived's own files do not show them.
 
-use crate::api::output::Finding;
-use crate::preflight::{Diagnosis, Verdict};
+use vipd_core::commands::finding::Verdict;
 
-use super::units::{KEEPALIVED, systemctl};
+use crate::api::output::Finding;
+use crate::preflight::Diagnosis;
+
+use super::units::{KEEPALIVED, properties};
 
 /// The properties of keepalived's unit that name the units which stop with it.
 const DEPENDENTS: &str = "RequiredBy,RequisiteOf,BoundBy,ConsistsOf,PropagatesStopTo";
@@ -12,9 +14,9 @@ const WATCHED: &str = "Requires,Requisite,BindsTo,PartOf,StopPropagatedFrom";
 /// Those that name the units which it only starts.
 const STARTED: &str = "Wants,Upholds";
 
-async fn services(properties: &str) -> Result<Vec<String>, String> {
-    let text = systemctl(&["show", "--value", "--property", properties, KEEPALIVED]).await?;
-    let names = text.split_whitespace().filter(|name| {
+async fn services(relations: &str) -> Result<Vec<String>, String> {
+    let shown = properties(KEEPALIVED, relations).await?;
+    let names = shown.all().flat_map(|(_, units)| units.split_whitespace()).filter(|name| {
         matches!(name.rsplit('.').next(), Some("service" | "socket"))
             && !name.starts_with("systemd-")
     });
@@ -49,9 +51,7 @@ pub(super) async fn find(force: bool) -> Result<Vec<Finding>, String> {
     }
 
     for unit in [watched, services(STARTED).await?].concat() {
-        let state =
-            systemctl(&["show", "--value", "--property=UnitFileState", "--", &unit]).await?;
-        if state.trim() == "disabled" {
+        if properties(&unit, "UnitFileState").await?.get("UnitFileState") == "disabled" {
             let text = format!("keepalived starts {unit}, which would no longer start at boot");
             found.push(
                 Diagnosis::new("unit", verdict, text).fix(format!("`systemctl enable {unit}`")),

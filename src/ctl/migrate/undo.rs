@@ -13,7 +13,7 @@ use crate::setup::options::SUCCESSOR_FILE;
 
 use super::change::{apply, refuse_draft, wait_for};
 use super::obstacles::Files;
-use super::outcome::{Expected, Fault};
+use super::outcome::{Baseline, Fault};
 use super::record::{self, Record};
 use super::units::{self, State, Units};
 use super::{confirm, ignore_signals, plan, say};
@@ -65,22 +65,22 @@ pub(super) async fn undo(common: &Common, args: &MigrateArgs) -> Result<u8, Fail
         end_lease(common, args, text).await?;
     }
 
-    let expected = Expected::now(&converted, config).await;
+    let baseline = Baseline::under_vipd(&converted, config).await;
     switch_without_alarm(common).await.map_err(|why| {
         Failure::Other(format!(
             "keepalived does not run again: {why}\nRepair that, and repeat this command"
         ))
     })?;
-    match expected.wait(&converted).await {
+    match baseline.wait_for_keepalived(&converted).await {
         Ok(()) => say(
             common,
             "This host runs keepalived again. It works together with the hosts that still run vipd.\n",
         ),
         // The other hosts follow, which may be all that is missing.
-        Err(fault) if args.force && !matches!(fault, Fault::Stopped | Fault::Unanswered(_)) => {
-            say(common, &format!("warning: {}.\n", fault.describe()));
+        Err(Fault::TwoHolders(why) | Fault::Port(why)) if args.force => {
+            say(common, &format!("warning: {why}.\n"));
         }
-        Err(fault) => return Err(Failure::Other(fault.describe())),
+        Err(fault) => return Err(Failure::Other(fault.to_string())),
     }
 
     for witness in &config.witnesses {

@@ -8,6 +8,7 @@ use vipd_linux::process::program;
 use vipd_linux::system::file;
 
 use crate::ctl::failure::Failure;
+use crate::ctl::properties::Properties;
 use crate::ctl::{BLOCK_DROP_IN, LVS_DROP_IN, is_keepalived_restrained};
 
 use super::install::write_file;
@@ -55,30 +56,32 @@ pub(super) enum State {
     Changing,
 }
 
-pub(super) async fn systemctl(arguments: &[&str]) -> Result<String, String> {
+pub(super) async fn properties(unit: &str, names: &str) -> Result<Properties, String> {
+    Properties::read(Some(unit), names, LIMIT).await
+}
+
+async fn systemctl(arguments: &[&str]) -> Result<String, String> {
     program::systemctl(&[&["--no-ask-password"], arguments].concat(), LIMIT).await
 }
 
 impl Unit {
     pub(super) async fn read(name: &str) -> Result<Self, String> {
-        let properties =
-            "--property=LoadState,UnitFileState,ActiveState,NRestarts,MainPID,ExecStart";
-        let text = systemctl(&["show", properties, "--", name]).await?;
-        let value =
-            |key: &str| text.lines().find_map(|line| line.strip_prefix(key)).unwrap_or_default();
-        let program = value("ExecStart=").split(' ').find_map(|word| word.strip_prefix("path="));
+        let shown =
+            properties(name, "LoadState,UnitFileState,ActiveState,NRestarts,MainPID,ExecStart")
+                .await?;
+        let program = shown.get("ExecStart").split(' ').find_map(|word| word.strip_prefix("path="));
         Ok(Self {
-            is_installed: value("LoadState=") == "loaded",
-            is_enabled: value("UnitFileState=") == "enabled",
-            is_disabled: value("UnitFileState=") == "disabled",
-            state: match value("ActiveState=") {
+            is_installed: shown.get("LoadState") == "loaded",
+            is_enabled: shown.get("UnitFileState") == "enabled",
+            is_disabled: shown.get("UnitFileState") == "disabled",
+            state: match shown.get("ActiveState") {
                 "active" | "reloading" => State::Running,
                 "failed" => State::Failed,
                 "inactive" => State::Stopped,
                 _ => State::Changing,
             },
-            restarts: value("NRestarts=").parse().unwrap_or(0),
-            pid: value("MainPID=").parse().unwrap_or(0),
+            restarts: shown.get("NRestarts").parse().unwrap_or(0),
+            pid: shown.get("MainPID").parse().unwrap_or(0),
             program: program.unwrap_or_default().to_owned(),
         })
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use vipd_linux::process::program;
 
-use super::units::{KEEPALIVED, systemctl};
+use super::units::{KEEPALIVED, properties};
 
 const LIMIT: Duration = Duration::from_secs(10);
 
@@ -16,8 +16,8 @@ pub(super) struct Verdicts(BTreeMap<String, bool>);
 impl Verdicts {
     /// Those of the keepalived that runs. Without its log, no script is known to fail.
     pub(super) async fn read() -> Self {
-        let run = systemctl(&["show", "--property=InvocationID", "--value", KEEPALIVED]).await;
-        let of_run = format!("_SYSTEMD_INVOCATION_ID={}", run.unwrap_or_default().trim());
+        let run = properties(KEEPALIVED, "InvocationID").await.unwrap_or_default();
+        let of_run = format!("_SYSTEMD_INVOCATION_ID={}", run.get("InvocationID"));
         let argv = ["journalctl", "--no-pager", "--quiet", "--output=cat", "--lines=500", &of_run];
         Self::of_log(&program::run(&argv, LIMIT).await.unwrap_or_default())
     }

@@ -108,7 +108,7 @@ impl Reader<'_> {
         let place = |line| Place { file: Arc::clone(&file), line, nth: 0 };
         self.spend(&place(0), bytes.len())?;
         let text = text::decode(bytes).or_else(|why| refuse(&place(0), why))?;
-        if bytes.starts_with(BYTE_ORDER_MARK) {
+        if bytes.starts_with(BYTE_ORDER_MARK.as_bytes()) {
             let text = "the file begins with a byte order mark, so keepalived does not understand \
                         its first line. That line was converted as it was meant";
             self.notes.mistake(&place(0), text);

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use roxmltree::{Document, Node};
 use vipd_formats::config::times::PATIENT_LEASE;
-use vipd_formats::wire::text::BYTE_ORDER_MARK;
+use vipd_formats::wire::text::bytes_without_mark;
 
 use super::notes::{Notes, Place};
 use super::plan::{Content, Names, Plan, Table, quoted};
@@ -38,7 +38,7 @@ const UNFENCED_PAIR: &str = "two hosts without fencing are a pair, so both serve
 
 /// Whether a file is XML, which keepalived's never is.
 pub(super) fn is_cib(bytes: &[u8]) -> bool {
-    bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes).trim_ascii_start().starts_with(b"<")
+    bytes_without_mark(bytes).trim_ascii_start().starts_with(b"<")
 }
 
 pub(super) fn plan(

@@ -2,11 +2,8 @@
 
 use std::collections::BTreeMap;
 
-/// Programs that control or find a process.
-const KILLERS: [&str; 3] = ["killall", "pkill", "kill"];
-const MANAGERS: [&str; 7] =
-    ["systemctl", "service", "rc-service", "invoke-rc.d", "supervisorctl", "docker", "keepalived"];
-const FINDERS: [&str; 3] = ["pidof", "pgrep", "ps"];
+use super::{FINDERS, KILLERS, MANAGERS, all_commands, commands, unquoted, without_comment};
+
 /// Words after which a command begins. The first ones belong to the shell's grammar.
 const OPENERS: [&str; 4] = ["then", "else", "do", "{"];
 const CONDITIONS: [&str; 5] = ["if", "elif", "while", "until", "!"];
@@ -16,23 +13,23 @@ const MAX_VARIABLES: usize = 16;
 
 /// What a script does with keepalived.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Control {
+pub(crate) struct Control {
     /// The numbers of the lines that stop, start or test it.
-    pub(super) lines: Vec<usize>,
+    pub(crate) lines: Vec<usize>,
     /// The script with an `exit` in place of those commands, if all of them only stop keepalived.
-    pub(super) edited: Option<String>,
+    pub(crate) edited: Option<String>,
 }
 
-pub(super) fn find_control(script: &str) -> Control {
+pub(crate) fn find_control(script: &str) -> Control {
     replace_stops(script, "exit 1")
 }
 
 /// The same, but the edited script fails only where it stopped keepalived, however else it ends.
-pub(super) fn find_control_ignoring_status(script: &str) -> Control {
+pub(crate) fn find_control_ignoring_status(script: &str) -> Control {
     const TRAP: &str = "trap '[ $? = 99 ] || exit 0' EXIT";
     let Control { lines, edited } = replace_stops(script, "exit 99");
 
-    let mut code = script.lines().map(without_comment).flat_map(commands);
+    let mut code = all_commands(script);
     let defeats_trap = code.any(|command| {
         let mut words = words(command).skip_while(|word| !["trap", "exec"].contains(word));
         // `exec >FILE` only redirects.
@@ -75,25 +72,6 @@ fn replace_stops(script: &str, replacement: &str) -> Control {
     control
 }
 
-fn without_comment(line: &str) -> &str {
-    if line.trim_start().starts_with('#') { "" } else { line.split(" #").next().unwrap_or(line) }
-}
-
-/// Splits a line at each `;`, and at both characters of `&&` and `||`.
-fn commands(code: &str) -> Vec<&str> {
-    let bytes = code.as_bytes();
-    let is_doubled =
-        |at: usize| bytes.get(at + 1) == Some(&bytes[at]) || (at > 0 && bytes[at - 1] == bytes[at]);
-    let is_end =
-        |at: &usize| bytes[*at] == b';' || (b"&|".contains(&bytes[*at]) && is_doubled(*at));
-    let (mut all, mut start) = (Vec::new(), 0);
-    for end in (0..bytes.len()).filter(is_end).chain([bytes.len()]) {
-        all.push(&code[start..end]);
-        start = end + 1;
-    }
-    all
-}
-
 /// The length of the white space and of words such as `then` before a command.
 fn opening_length(command: &str) -> usize {
     let mut rest = command.trim_start();
@@ -125,10 +103,6 @@ fn expand(command: &str, variables: &BTreeMap<&str, &str>) -> String {
     out
 }
 
-fn unquoted(word: &str) -> &str {
-    word.trim_matches(['"', '\''])
-}
-
 fn file_name(word: &str) -> &str {
     unquoted(word).rsplit('/').next().unwrap_or_default()
 }
@@ -158,8 +132,14 @@ fn programs(command: &str) -> impl Iterator<Item = &str> {
     parts.filter_map(move |part| part.split_whitespace().find(is_program)).map(file_name)
 }
 
+/// keepalived's own script for init has its name.
+fn manages(program: &str) -> bool {
+    program == "keepalived" || MANAGERS.contains(&program)
+}
+
 fn acts_on_keepalived(command: &str) -> bool {
-    let controls = |program| KILLERS.iter().chain(&MANAGERS).chain(&FINDERS).any(|p| *p == program);
+    let controls =
+        |program| manages(program) || KILLERS.contains(&program) || FINDERS.contains(&program);
     programs(command).any(controls) && words(command).any(names_keepalived)
 }
 
@@ -170,7 +150,7 @@ fn only_stops(command: &str) -> bool {
     let is_harmless = |word: &str| !word.starts_with('-') || ENDING.contains(&word);
     let kills = programs(command).any(|program| KILLERS.contains(&program))
         && words(command).skip_while(|w| !KILLERS.contains(&file_name(w))).all(is_harmless);
-    let stops = programs(command).any(|program| MANAGERS.contains(&program))
+    let stops = programs(command).any(manages)
         && words(command).any(|word| ["stop", "restart"].contains(&word));
     // It may stop another service as well.
     let is_target = |word: &&str| {

@@ -2,27 +2,23 @@
 //! command and its scripts, so it only leads to advice, or to a refusal that `--force` overrides.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use vipd_formats::config::{Check, Config, Hook, HookKind, Probe};
-use vipd_linux::system::file;
 
-/// Words that show a command which starts or stops services.
-const MANAGERS: [&str; 4] = ["systemctl", "service", "invoke-rc.d", "init.d"];
-const STARTS: [&str; 4] = ["start", "restart", "reload-or-restart", "try-restart"];
-const KILLERS: [&str; 2] = ["killall", "pkill"];
+use super::{FINDERS, KILLERS, MANAGERS, all_commands, unquoted};
+
+const STARTS: [&str; 3] = ["start", "restart", "reload-or-restart"];
+/// This starts nothing that is stopped.
+const TRY_RESTART: &str = "try-restart";
 /// With these signals, they end nothing.
 const NO_SIGNAL: [&str; 2] = ["-0", "0"];
 const RELOADS: [&str; 4] = ["-hup", "-sighup", "-usr1", "-usr2"];
-/// Words that show a search for a process.
-const FINDERS: [&str; 4] = ["pidof", "pgrep", "ps", "is-active"];
-/// The most scripts that are read for one command, and the most bytes of each.
+/// The most scripts that are read for one command.
 const MOST_SCRIPTS: usize = 16;
-const LONGEST: u64 = 256 << 10;
 
 /// A command, with the scripts that it names.
 #[derive(Debug, Default)]
-pub(super) struct Commands {
+pub struct Commands {
     /// Each simple command, in lower case and without comments.
     all: Vec<String>,
     /// The scripts that were read.
@@ -30,16 +26,18 @@ pub(super) struct Commands {
 }
 
 impl Commands {
-    pub(super) fn of_hook(hook: &Hook) -> Self {
-        Self::read(hook_command(hook), read_script)
+    /// That of a hook. `read` gives the text of a script.
+    pub fn of_hook(hook: &Hook, read: impl Fn(&str) -> Option<String>) -> Self {
+        Self::read(hook_command(hook), read)
     }
 
-    pub(super) fn of_check(check: &Check) -> Self {
-        Self::read(check_command(check), read_script)
+    /// That of a check.
+    pub fn of_check(check: &Check, read: impl Fn(&str) -> Option<String>) -> Self {
+        Self::read(check_command(check), read)
     }
 
     /// Those of all hooks and checks, with the scripts that `read` gives.
-    pub(super) fn of_file(config: &Config, read: impl Fn(&str) -> Option<String>) -> Vec<Self> {
+    pub fn of_file(config: &Config, read: impl Fn(&str) -> Option<String>) -> Vec<Self> {
         let hooks = config.hooks.iter().map(hook_command);
         let all = hooks.chain(config.checks.iter().map(check_command));
         all.map(|argv| Self::read(argv, &read)).collect()
@@ -52,7 +50,7 @@ impl Commands {
             for command in simple_commands(&text) {
                 found.all.push(command.to_lowercase());
 
-                let paths = command.split_whitespace().map(|word| word.trim_matches(['"', '\'']));
+                let paths = command.split_whitespace().map(unquoted);
                 for path in paths.filter(|path| may_be_own_script(path)) {
                     let is_new =
                         found.scripts.len() < MOST_SCRIPTS && tried.insert(path.to_owned());
@@ -67,30 +65,34 @@ impl Commands {
     }
 
     /// Whether it starts or restarts the unit.
-    pub(super) fn starts(&self, unit: &str) -> bool {
+    pub fn starts(&self, unit: &str) -> bool {
         self.has(&[&MANAGERS, &STARTS], unit)
     }
 
-    pub(super) fn stops(&self, unit: &str) -> bool {
+    /// Whether it stops the unit, or kills its process.
+    pub fn stops(&self, unit: &str) -> bool {
         let lets_run =
             self.has(&[&KILLERS, &NO_SIGNAL], unit) || self.has(&[&KILLERS, &RELOADS], unit);
         self.has(&[&MANAGERS, &["stop"]], unit) || (self.has(&[&KILLERS], unit) && !lets_run)
     }
 
-    pub(super) fn manages(&self, unit: &str) -> bool {
-        self.starts(unit) || self.stops(unit)
+    /// Whether it starts, stops or restarts the unit.
+    pub fn manages(&self, unit: &str) -> bool {
+        self.starts(unit) || self.stops(unit) || self.has(&[&MANAGERS, &[TRY_RESTART]], unit)
     }
 
-    pub(super) fn looks_for(&self, unit: &str) -> bool {
+    /// Whether it tests that the unit runs.
+    pub fn looks_for(&self, unit: &str) -> bool {
         self.has(&[&FINDERS], unit)
             || self.has(&[&KILLERS, &NO_SIGNAL], unit)
             || self.has(&[&MANAGERS, &["status"]], unit)
     }
 
     /// Whether it is a single command without a script, and names nothing but the unit.
-    pub(super) fn is_only_about(&self, unit: &str) -> bool {
+    pub fn is_only_about(&self, unit: &str) -> bool {
         let [command] = self.all.as_slice() else { return false };
-        let others = [unit, unit.trim_end_matches(".service"), "stop", "status", "sudo"];
+        let others =
+            [unit, unit.trim_end_matches(".service"), "stop", "status", "sudo", TRY_RESTART];
         let known = [&MANAGERS[..], &STARTS, &KILLERS, &FINDERS, &others].concat();
 
         let mut arguments = command.split_whitespace().filter(|word| !word.starts_with('-'));
@@ -98,7 +100,7 @@ impl Commands {
     }
 
     /// The first script that was read.
-    pub(super) fn place(&self) -> Option<&str> {
+    pub fn place(&self) -> Option<&str> {
         self.scripts.first().map(String::as_str)
     }
 
@@ -128,12 +130,12 @@ fn check_command(check: &Check) -> &[String] {
 }
 
 fn simple_commands(script: &str) -> impl Iterator<Item = &str> {
-    let code = script.lines().map(str::trim).filter(|line| !line.starts_with('#'));
-    let code = code.map(|line| line.split(" #").next().unwrap_or(line));
-    let commands = code.flat_map(|line| line.split([';', '&'])).flat_map(|part| part.split("||"));
     let only_prints =
         |command: &str| matches!(words(command).next(), None | Some("echo" | "logger"));
-    commands.filter(move |command| !only_prints(command))
+    // A command in the background ends with a single `&`.
+    all_commands(script)
+        .flat_map(|command| command.split(" & "))
+        .filter(move |command| !only_prints(command))
 }
 
 fn words(command: &str) -> impl Iterator<Item = &str> {
@@ -144,13 +146,6 @@ fn words(command: &str) -> impl Iterator<Item = &str> {
 /// The scripts of the service managers have every word that is looked for.
 fn may_be_own_script(path: &str) -> bool {
     path.starts_with('/') && !words(path).any(|word| MANAGERS.contains(&word))
-}
-
-pub(super) fn read_script(path: &str) -> Option<String> {
-    let text = file::read_text(Path::new(path), LONGEST).ok()?;
-    let is_executable = nix::unistd::access(path, nix::unistd::AccessFlags::X_OK).is_ok();
-    let has_suffix = Path::new(path).extension().is_some_and(|suffix| suffix == "sh");
-    (text.starts_with("#!") || is_executable || has_suffix).then_some(text)
 }
 
 #[cfg(test)]
@@ -186,6 +181,8 @@ mod tests {
             ("/usr/bin/killall -s 0 nginx", "", "looks"),
             ("/usr/bin/pkill -USR1 nginx", "", ""),
             ("/usr/bin/killall nginx", "", "stops"),
+            ("/own", "kill $(pidof nginx)", "stops looks"),
+            ("/usr/bin/systemctl try-restart nginx", "", ""),
             ("/usr/bin/systemctl is-active nginx.service", "", "looks"),
             ("/own", "ps ax | grep nginx || systemctl start nginx", "starts looks"),
             (

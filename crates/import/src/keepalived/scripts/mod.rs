@@ -1,18 +1,17 @@
 //! Reads the scripts of checks and hooks, and reports what will not work as it did.
 
-mod shell;
-
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::notes::{Notes, Place};
 use crate::plan::{HostFile, Names, Plan, Purpose, quoted};
 use crate::{Machine, text};
+use vipd_formats::wire::text::BYTE_ORDER_MARK;
 
 use super::command::Command;
 use super::host::Host;
 use super::lines::{host_of, locate};
-use shell::{Control, find_control, find_control_ignoring_status};
+use crate::shell::control::{Control, find_control, find_control_ignoring_status};
 
 const SHELLS: [&str; 5] = ["sh", "bash", "dash", "ksh", "zsh"];
 /// Further programs that run a file which one of their arguments names.
@@ -133,7 +132,7 @@ impl<'a> Scripts<'a> {
             if host_of(main).is_some() { read } else { read.or_else(|_| self.machine.read(path)) };
         let bytes = bytes?;
         // With its byte order mark, which keeps the kernel from seeing the `#!`.
-        let mark = if bytes.starts_with("\u{feff}".as_bytes()) { "\u{feff}" } else { "" };
+        let mark = if bytes.starts_with(BYTE_ORDER_MARK.as_bytes()) { BYTE_ORDER_MARK } else { "" };
         Ok(text::decode(&bytes).ok().map(|script| format!("{mark}{script}")))
     }
 
