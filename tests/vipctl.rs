@@ -13,8 +13,8 @@ use crate::fake::Daemon;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::process::Command;
 use tokio::time::timeout;
-use vipd::api::summary::Summary;
 use vipd::api::{ReloadError, ReloadReport, Unavailable};
+use vipd_core::monitoring::verdict::Summary;
 
 const LIMIT: Duration = Duration::from_secs(10);
 

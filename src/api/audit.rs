@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use vipd_core::lease::audit::{self, Audit, Broken, Entry, Line, Noted, Period};
 use vipd_core::monitoring::status::GroupStatus;
 
-use super::summary::FORMAT;
+use vipd_core::monitoring::verdict::FORMAT;
 
 /// The text shows so many of the latest leases and violations.
 const SHOWN: usize = 15;

@@ -13,8 +13,6 @@ pub mod server;
 pub mod view;
 pub mod web;
 
-pub use vipd_core::monitoring::verdict as summary;
-
 use std::future::Future;
 use std::time::Duration;
 

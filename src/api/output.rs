@@ -12,11 +12,11 @@ use vipd_core::monitoring::status::{Cause, GroupStatus, HookCall, HookStatus, St
 use vipd_core::node::event::drain::DrainStatus;
 use vipd_linux::state::events::Record;
 
-use super::summary::{FORMAT, Level, Now};
 use super::{
     ApplyReport, DecisionReport, EarlierFile, FileOfHost, HookReport, Invitation, MoveReport,
     ReloadReport,
 };
+use vipd_core::monitoring::verdict::{FORMAT, Level, Now};
 
 /// The output of each command with `--json`.
 #[cfg(feature = "schema")]
@@ -24,7 +24,7 @@ use super::{
 #[serde(rename_all = "kebab-case")]
 pub struct Outputs {
     /// `vipctl status`. With `--watch`: one line for each snapshot.
-    pub status: super::summary::Summary,
+    pub status: vipd_core::monitoring::verdict::Summary,
     /// `vipctl explain GROUP`.
     pub explain: Explanation,
     /// `vipctl events` and `vipctl fence history`: one line for each event.

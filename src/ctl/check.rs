@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use vipd_core::commands::finding::Verdict;
 use vipd_formats::config::{self, Diagnostic, Member, Severity, redact};
 use vipd_linux::fence::times::Times;
 use vipd_linux::net::vrf;
@@ -14,10 +15,10 @@ use crate::api::output::{Finding, Findings};
 use crate::cli::{self, CheckArgs, Common, DoctorArgs, STATE_DIR, exit};
 use crate::daemon::state::renamed;
 use crate::preflight::address_in_use::strangers;
-use crate::preflight::{Preflight, Purpose, unknown_host};
+use crate::preflight::{Diagnosis, Preflight, Purpose, unknown_host};
 use crate::setup::instance;
 
-use super::doctor::{self, Diagnosis, HostInfo, Verdict};
+use super::doctor::{self, HostInfo};
 use super::failure::Failure;
 use super::terminal::{json, print_text, stdout_color};
 use super::{file, runtime};

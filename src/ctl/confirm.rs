@@ -9,6 +9,7 @@ use vipd_core::monitoring::status::Status;
 
 use crate::api::client::{Client, STATUS_LIMIT};
 use crate::cli::{Common, exit};
+use crate::ctl::polling::poll_until;
 
 use super::RETRY;
 use super::failure::Failure;
@@ -16,8 +17,6 @@ use super::terminal::{confirmed, print};
 
 /// How long the hosts that run may take to agree on new voters, besides waiting for old votes.
 const LIMIT: Duration = Duration::from_secs(10);
-/// The pause between two questions for the status.
-const PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) async fn confirm(
     common: &Common,
@@ -50,9 +49,10 @@ pub(super) async fn confirm(
         confirm_one(&client, host, order).await?;
     }
     if replaces_majority {
-        tokio::time::timeout(LIMIT + 2 * status.vote_time(), wait_for_majority(&client))
-            .await
-            .map_err(|_| {
+        let ask = async || {
+            client.status().await.map(|now| (!needs_confirmation(&now)).then_some(())).transpose()
+        };
+        poll_until(LIMIT + 2 * status.vote_time(), ask).await.ok_or_else(|| {
             Failure::Other("this host still has no majority. `vipctl status` says why".to_owned())
         })??;
         let text =
@@ -96,11 +96,4 @@ async fn confirm_one(client: &Client, host: &str, order: FenceOrder) -> Result<(
         order.await?;
     }
     print(format!("{host} is now treated as powered off\n").as_bytes())
-}
-
-async fn wait_for_majority(client: &Client) -> Result<(), Failure> {
-    while needs_confirmation(&client.status().await?) {
-        tokio::time::sleep(PAUSE).await;
-    }
-    Ok(())
 }

@@ -12,6 +12,8 @@ use crate::api::client::Client;
 use crate::api::output::Handover;
 use crate::api::{draining, view};
 use crate::cli::{Common, exit};
+use crate::ctl::polling::poll_until;
+use vipd_core::monitoring::status::GroupStatus;
 
 use super::failure::Failure;
 use super::flaws;
@@ -22,8 +24,6 @@ use super::terminal::{json_line, print};
 const CLOUD_LIMIT: Duration = Duration::from_mins(1);
 /// For how long the start of a proxy that runs only on the holder is watched.
 const START_LIMIT: Duration = Duration::from_secs(5);
-/// How often the status is read meanwhile.
-const LOOK: Duration = Duration::from_millis(100);
 
 /// Moves a group, if requested after its connections have ended, and prints how long that took.
 pub(super) async fn hand_over(
@@ -99,33 +99,32 @@ pub(super) async fn hand_over(
 
 /// Waits until the proxy runs on `node`. Returns the next holder if the group leaves that host first.
 async fn watch_proxy_start(client: &Client, group: &str, node: &str) -> Option<String> {
-    let end = clock::now() + START_LIMIT;
-    while clock::now() < end {
-        let status = client.status().await.ok()?;
-        let found = status.groups.into_iter().find(|found| found.name == group)?;
+    let ask = async || {
+        let Some(found) = group_status(client, group).await else { return Some(None) };
         if let Some(holder) = found.active.filter(|holder| holder != node) {
-            return Some(holder);
+            return Some(Some(holder));
         }
 
-        let target = found.candidates.into_iter().find(|candidate| candidate.node == node)?;
-        if target.proxy.is_some_and(|proxy| proxy == ProxyState::Running) {
-            return None;
-        }
-        tokio::time::sleep(LOOK).await;
-    }
-    None
+        let target = found.candidates.into_iter().find(|candidate| candidate.node == node);
+        let is_over = target
+            .is_none_or(|target| target.proxy.is_some_and(|proxy| proxy == ProxyState::Running));
+        is_over.then_some(None)
+    };
+    poll_until(START_LIMIT, ask).await.flatten()
+}
+
+async fn group_status(client: &Client, name: &str) -> Option<GroupStatus> {
+    client.status().await.ok()?.groups.into_iter().find(|group| group.name == name)
 }
 
 /// Whether the cloud follows in time, and while `node` holds the group.
 async fn wait_for_cloud(client: &Client, group: &str, node: &str) -> bool {
-    let end = clock::now() + CLOUD_LIMIT;
-    while clock::now() < end {
-        let mut groups = client.status().await.into_iter().flat_map(|status| status.groups);
-        match groups.find(|found| found.name == group).and_then(|g| g.active.zip(g.attach)) {
-            Some((holder, _)) if holder != node => return false,
-            Some((_, attach)) if attach.attached == Some(true) => return true,
-            _ => tokio::time::sleep(LOOK).await,
+    let ask = async || {
+        let found = group_status(client, group).await?;
+        if found.active? != node {
+            return Some(false);
         }
-    }
-    false
+        found.attach?.attached.filter(|is_attached| *is_attached)
+    };
+    poll_until(CLOUD_LIMIT, ask).await == Some(true)
 }

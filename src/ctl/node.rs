@@ -6,7 +6,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path};
 use std::time::Duration;
 
+use jiff::Timestamp;
 use tokio::signal::unix::{SignalKind, signal};
+use vipd_core::commands::finding::Verdict;
 use vipd_core::commands::rollout::file;
 use vipd_core::commands::rollout::report::{ApplyReport, FileState};
 use vipd_formats::config;
@@ -14,20 +16,21 @@ use vipd_formats::config::edit::Edit;
 use vipd_formats::wire::text::without_mark;
 use vipd_linux::container;
 use vipd_linux::net::vrf;
+use vipd_linux::process::program;
 use vipd_linux::process::root::list::OWN_FILE;
 use vipd_linux::state::private;
 use vipd_linux::state::secret::{self, SecretError};
-use vipd_linux::system::{clock, image};
+use vipd_linux::system::image;
+use zeroize::Zeroizing;
 
 use crate::api::client::Client;
 use crate::api::output::{Apply, Invite};
 use crate::api::view;
 use crate::cli::tools::{ApplyOptions, NodeCommand};
 use crate::cli::{CONFIG_FILE, Common, exit, host_name};
+use crate::ctl::polling::poll_until;
 use crate::daemon::rollout::joining::{Joining, Token, Welcome};
-use crate::preflight::{Preflight, Purpose, Verdict};
-
-use vipd_linux::process::program;
+use crate::preflight::{Preflight, Purpose};
 
 use super::apply::apply_text;
 use super::check::finding_text;
@@ -37,9 +40,6 @@ use super::keygen::give_to_daemon;
 use super::terminal::{json, print, print_text};
 use super::unfinished_join::{self, Attempt};
 use super::{doctor, file, firewall, left_out};
-use jiff::Timestamp;
-
-use zeroize::Zeroizing;
 
 const REPEAT: &str = "repeat `vipctl join` with the same token";
 
@@ -302,19 +302,12 @@ fn check_host(config: &config::Config, name: &str) -> Result<(), Failure> {
 /// Has systemd enable and start a unit of vipd; a container does that itself. Returns whether it runs.
 pub(super) async fn start_daemon(common: &Common, unit: &str) -> bool {
     const LIMIT: Duration = Duration::from_mins(1);
-    const LOOK: Duration = Duration::from_millis(100);
     if !image::is_inside() {
         return program::systemctl(&["enable", "--now", unit], LIMIT).await.is_ok();
     }
 
-    let end = clock::now() + LIMIT;
-    while clock::now() < end {
-        if Client::new(common.socket()).status().await.is_ok() {
-            return true;
-        }
-        tokio::time::sleep(LOOK).await;
-    }
-    false
+    let client = Client::new(common.socket());
+    poll_until(LIMIT, async || client.status().await.ok()).await.is_some()
 }
 
 /// Starts vipd on this host, which is called `name`, and lets the others load the file with it.

@@ -3,16 +3,13 @@
 
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
-
 use crate::api::client::{Client, ClientError};
 use crate::cli::{Common, exit};
+use crate::ctl::polling::poll_until;
+use crate::ctl::properties::Properties;
 
 use super::failure::Failure;
 
-use vipd_linux::process::program::systemctl;
-
-const LOOK: Duration = Duration::from_millis(100);
 const SYSTEMD_LIMIT: Duration = Duration::from_secs(5);
 /// How long the stop of vipd may take after the drain. Its hooks have 10 s.
 const STOP_LIMIT: Duration = Duration::from_secs(15);
@@ -30,12 +27,9 @@ pub(super) async fn before_shutdown(common: &Common) -> Result<u8, Failure> {
         Err(error) => return Err(error.into()),
     };
 
-    let ended = async {
-        while !client.status().await.is_err_and(|error| has_ended(&error)) {
-            sleep(LOOK).await;
-        }
-    };
-    timeout(drain_time + STOP_LIMIT, ended).await.map(|()| exit::OK).map_err(|_| {
+    let ended =
+        async || client.status().await.is_err_and(|error| has_ended(&error)).then_some(exit::OK);
+    poll_until(drain_time + STOP_LIMIT, ended).await.ok_or_else(|| {
         Failure::Other(
             "vipd has not handed over in time. The shutdown goes on, and may cut connections. See \
              `journalctl -u vipd`"
@@ -49,6 +43,6 @@ fn has_ended(error: &ClientError) -> bool {
 }
 
 async fn is_host_stopping() -> bool {
-    let state = systemctl(&["show", "--property=SystemState", "--value"], SYSTEMD_LIMIT).await;
-    state.is_ok_and(|state| state.trim() == "stopping")
+    let systemd = Properties::read(None, "SystemState", SYSTEMD_LIMIT).await;
+    systemd.is_ok_and(|systemd| systemd.get("SystemState") == "stopping")
 }

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
+use vipd_core::commands::finding::Verdict;
 use vipd_formats::config::{Config, Group, Probe};
 use vipd_linux::check::Prober;
 use vipd_linux::check::neighbour::owner;
 use vipd_linux::net::vrf;
 
-use super::{Diagnosis, Verdict};
+use super::Diagnosis;
 
 /// How many new addresses are asked for at most.
 const MOST: usize = 64;

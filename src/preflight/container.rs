@@ -4,12 +4,13 @@ use std::path::Path;
 
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use rustix::thread::{CapabilitySet, capability_is_in_bounding_set};
+use vipd_core::commands::finding::Verdict;
 use vipd_formats::config::{Check, Config, Probe, ProxyKind};
 use vipd_linux::process::root::scripts::PATH;
 use vipd_linux::system::{file, image};
 
 use super::programs::{self, Program};
-use super::{Diagnosis, Preflight, Verdict};
+use super::{Diagnosis, Preflight};
 
 /// The mounts that an engine makes for the container alone.
 const OWN_MOUNTS: [&str; 3] = ["/", "/run", "/tmp"];

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
+use vipd_core::commands::finding::Verdict;
 use vipd_formats::config::{Config, Group};
 use vipd_linux::attach;
 
-use super::{Diagnosis, Verdict};
+use super::Diagnosis;
 
 const FIX: &str = "give this host a secondary private address for each Elastic IP, in AWS and in \
                    Linux, and let the proxy listen on it; see \"Elastic IPs\" in clouds.md";

@@ -4,13 +4,14 @@ use std::io;
 use std::time::Duration;
 
 use vipd_core::addresses::interfaces::{Finding, survey};
+use vipd_core::commands::finding::Verdict;
 use vipd_formats::config::Member;
 use vipd_formats::types::IfIndex;
 use vipd_linux::gate::list_links;
 use vipd_linux::net::netlink::Requests;
 use vipd_linux::net::{queues, vrf};
 
-use super::{Diagnosis, Preflight, Purpose, Verdict};
+use super::{Diagnosis, Preflight, Purpose};
 
 /// How long the kernel may take to list its interfaces, and its addresses.
 const LIMIT: Duration = Duration::from_secs(5);

@@ -21,9 +21,9 @@ use vipd_linux::net::vrf;
 use vipd_linux::system::rights::Rights;
 
 use crate::api::output::Finding;
-pub use crate::api::output::Verdict;
 use crate::setup::instance;
 use crate::setup::uses::Uses;
+use vipd_core::commands::finding::Verdict;
 
 use crate::setup::waiting::on_disk;
 

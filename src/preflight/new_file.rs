@@ -4,12 +4,13 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use vipd_core::commands::finding::Verdict;
 use vipd_core::commands::rollout::file::Doubts;
 use vipd_core::health::progress::Sign;
 use vipd_formats::config::{Check, Config, Probe};
 use vipd_linux::check::Prober;
 
-use super::{Diagnosis, Verdict, daemon_findings};
+use super::{Diagnosis, daemon_findings};
 
 /// How many new checks are tried at most.
 const MOST: usize = 32;

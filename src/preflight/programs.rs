@@ -4,16 +4,16 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use vipd_core::commands::finding::Verdict;
 use vipd_formats::config::{Config, Hook, HookKind, Probe, ProxyKind, Script};
 use vipd_formats::types::{Named as _, named};
-use vipd_linux::process::root;
 use vipd_linux::process::root::list::{List, Reader};
-use vipd_linux::process::spawn;
+use vipd_linux::process::{root, spawn};
 use vipd_linux::system::rights::{self, DAEMON};
 use vipd_linux::system::trust::{self, Distrust, Flaw};
 use vipd_linux::{attach, hook};
 
-use super::{Diagnosis, Preflight, Purpose, Verdict, sandbox};
+use super::{Diagnosis, Preflight, Purpose, sandbox};
 
 /// The name of the test that compares the scripts with root's list.
 pub(crate) const UNLISTED: &str = "script";

@@ -4,13 +4,14 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use vipd_core::commands::finding::Verdict;
 use vipd_formats::config::{Attach, Config, Device, Probe, Trust};
 use vipd_linux::process::commands;
 use vipd_linux::process::root::list::List;
 use vipd_linux::system::{file, image, trust};
 
 use super::programs::{self, Program};
-use super::{Diagnosis, Preflight, Purpose, Verdict};
+use super::{Diagnosis, Preflight, Purpose};
 
 /// The unit and the user of programs without `user`.
 const COMMANDS: &str = "vipd-commands";

@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use vipd_core::commands::finding::Verdict;
 use vipd_formats::config::{Config, HookKind, Member, TlsClient};
 use vipd_linux::client::tls;
 use vipd_linux::state::secret::{self, SecretError};
@@ -12,7 +13,7 @@ use vipd_linux::system::rights::{DAEMON, Rights};
 
 use crate::setup::load::unusable_secrets;
 
-use super::{Diagnosis, Preflight, Purpose, Verdict};
+use super::{Diagnosis, Preflight, Purpose};
 
 pub(super) fn run_tests(tests: &Preflight, rights: Rights) -> Vec<Diagnosis> {
     let Preflight { config, member, purpose } = tests;

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nix::unistd::geteuid;
+use vipd_core::commands::finding::Verdict;
 use vipd_formats::config::{Config, Probe, ProxyKind};
 use vipd_linux::process::program::systemctl;
 use vipd_linux::proxy::{Unmanageable, may_manage, without_process};
 use vipd_linux::system::rights::DAEMON;
 use vipd_linux::system::trust;
 
-use super::{Diagnosis, Preflight, Purpose, Verdict};
+use super::{Diagnosis, Preflight, Purpose};
 
 /// The oldest version that knows the capabilities and the sandbox of vipd's units.
 const OLDEST: u32 = 247;

@@ -146,11 +146,15 @@ fn meta(src: &str, dst: impl Into<IpAddr>) -> Meta {
     Meta { src: src.parse().unwrap(), dst: dst.into(), hops: 255 }
 }
 
+fn send_advert(port: &Port, to: std::net::IpAddr, bytes: &[u8]) -> std::io::Result<()> {
+    port.send_adverts(&[(to, bytes)]).error.map_or(Ok(()), Err)
+}
+
 #[test]
 fn a_multicast_advert_comes_from_the_fixed_address_and_is_not_looped_back() {
     let (mut a, mut b, _far) = cable();
-    a.send_advert(GROUP_V4.into(), b"four").unwrap();
-    a.send_advert(GROUP_V6.into(), b"six").unwrap();
+    send_advert(&a, GROUP_V4.into(), b"four").unwrap();
+    send_advert(&a, GROUP_V6.into(), b"six").unwrap();
     let four = Packet::Advert(meta("192.0.2.1", GROUP_V4), b"four".to_vec());
     let six = Packet::Advert(meta("fe80::1", GROUP_V6), b"six".to_vec());
     assert_eq!(receive(&mut b, Source::V4, 1), [four]);
@@ -162,8 +166,8 @@ fn a_multicast_advert_comes_from_the_fixed_address_and_is_not_looped_back() {
 #[test]
 fn a_unicast_advert_comes_from_the_fixed_address() {
     let (a, mut b, _far) = cable();
-    a.send_advert("192.0.2.2".parse().unwrap(), b"four").unwrap();
-    a.send_advert("fe80::2".parse().unwrap(), b"six").unwrap();
+    send_advert(&a, "192.0.2.2".parse().unwrap(), b"four").unwrap();
+    send_advert(&a, "fe80::2".parse().unwrap(), b"six").unwrap();
     let to = |ip: &str| ip.parse::<IpAddr>().unwrap();
     let four = Packet::Advert(meta("192.0.2.1", to("192.0.2.2")), b"four".to_vec());
     let six = Packet::Advert(meta("fe80::1", to("fe80::2")), b"six".to_vec());
@@ -194,7 +198,7 @@ fn one_advert_that_fails_does_not_stop_the_others() {
 fn sending_fails_if_the_source_address_is_gone() {
     let (a, _b, _far) = cable();
     ip("addr del 192.0.2.1/24 dev v0");
-    let error = a.send_advert(GROUP_V4.into(), b"four").unwrap_err();
+    let error = send_advert(&a, GROUP_V4.into(), b"four").unwrap_err();
     assert!(error.raw_os_error().is_some(), "{error}");
     let own = Some("192.0.2.1");
     let missing = Port::open(&spec(IfIndex(9999), "gone", own, None), &Filters::default());
@@ -205,7 +209,7 @@ fn sending_fails_if_the_source_address_is_gone() {
 fn sending_fails_if_the_interface_is_down() {
     let (a, _b, _far) = cable();
     ip("link set v0 down");
-    assert!(a.send_advert(GROUP_V4.into(), b"four").is_err());
+    assert!(send_advert(&a, GROUP_V4.into(), b"four").is_err());
     assert!(Announcer::open().unwrap().send(a.index(), &ARP_REPLY).is_err());
 }
 
@@ -213,7 +217,7 @@ fn sending_fails_if_the_interface_is_down() {
 fn on_the_wire_an_advert_is_marked_as_network_control() {
     let (a, _b, far) = cable();
     let mut listener = listener(&far, &Filters { arp: None, nd: Some(vec![ALL]) });
-    a.send_advert(GROUP_V6.into(), b"six").unwrap();
+    send_advert(&a, GROUP_V6.into(), b"six").unwrap();
     let frames = receive_until(&mut listener, Source::Nd, |frame| frame.ends_with(b"six"));
     let frame = frames.last().unwrap();
     assert_eq!([frame[14], frame[15] & 0xf0], [0x6c, 0x00], "traffic class 0xc0");
@@ -221,7 +225,7 @@ fn on_the_wire_an_advert_is_marked_as_network_control() {
     assert_eq!(frame[..6], [0x33, 0x33, 0, 0, 0, 0x12]);
 
     let listener = far.run(raw_v4);
-    a.send_advert("192.0.2.2".parse().unwrap(), b"four").unwrap();
+    send_advert(&a, "192.0.2.2".parse().unwrap(), b"four").unwrap();
     assert!(wait_readable(&listener, 10_000));
     let mut bytes = [0; 100];
     let length = nix::unistd::read(&listener, &mut bytes).unwrap();
@@ -278,7 +282,7 @@ fn adverts_lost_in_a_full_buffer_are_counted() {
     let mut heard = receive(&mut b, Source::V4, 2000).len();
     assert!(heard < 2000, "the socket has a limit");
     // The kernel reports lost datagrams together with the next one that it delivers.
-    a.send_advert(GROUP_V4.into(), b"next").unwrap();
+    send_advert(&a, GROUP_V4.into(), b"next").unwrap();
     assert!(wait_readable(&fd, 10_000));
     heard += receive(&mut b, Source::V4, 1).len();
     assert_eq!(heard as u64 + b.counters().dropped, 2001);

@@ -87,6 +87,18 @@ impl Sub for Instant {
     }
 }
 
+/// Declares a type that is nothing but a number, and must not be mixed up with others.
+macro_rules! number_type {
+    ($(#[$doc:meta])* $name:ident($number:ty)) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(serde::Serialize, serde::Deserialize)]
+        #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+        #[serde(transparent)]
+        pub struct $name(pub $number);
+    };
+}
+
 /// A virtual router identifier, 1 to 255 (RFC 9568 §5.2.3).
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
@@ -300,22 +312,10 @@ impl fmt::Display for Centis {
     }
 }
 
-/// The kernel's number of a network interface; never zero.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    serde::Serialize,
-    serde::Deserialize,
-)]
-#[serde(transparent)]
-pub struct IfIndex(pub u32);
+number_type! {
+    /// The kernel's number of a network interface; never zero.
+    IfIndex(u32)
+}
 
 impl fmt::Display for IfIndex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -353,41 +353,17 @@ impl fmt::Display for Mac {
     }
 }
 
-/// Identifies the kernel gate to which a lease is bound. It is random and made together with the
-/// gate, which outlives the daemon. So a restarted daemon that finds its gate can resume the lease.
-/// A clone of the machine makes a gate of its own, and cannot.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    serde::Serialize,
-    serde::Deserialize,
-)]
-#[serde(transparent)]
-pub struct GateId(pub u128);
+number_type! {
+    /// Identifies the kernel gate to which a lease is bound. It is random and made together with the
+    /// gate, which outlives the daemon. So a restarted daemon that finds its gate can resume the lease.
+    /// A clone of the machine makes a gate of its own, and cannot.
+    GateId(u128)
+}
 
-/// Identifies a run of the daemon: random bits made at its start.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    serde::Serialize,
-    serde::Deserialize,
-)]
-#[serde(transparent)]
-pub struct Incarnation(pub u128);
+number_type! {
+    /// Identifies a run of the daemon: random bits made at its start.
+    Incarnation(u128)
+}
 
 /// Identifies a group on one host for one run of vipd. A reload does not change it, and a removed
 /// group keeps it until its addresses are gone.
@@ -419,12 +395,7 @@ impl fmt::Display for GroupId {
 /// Declares a type for the positions in one kind of list.
 macro_rules! index_type {
     ($(#[$doc:meta])* $name:ident($number:ty)) => {
-        $(#[$doc])*
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[derive(serde::Serialize, serde::Deserialize)]
-        #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-        #[serde(transparent)]
-        pub struct $name(pub $number);
+        number_type! { $(#[$doc])* $name($number) }
 
         impl $name {
             /// Stands for an item that is not in the list. It is the highest position.
@@ -546,22 +517,10 @@ impl FromIterator<VoterIx> for Voters {
     }
 }
 
-/// Identifies a voter by its name, also between hosts with different files: a hash of the name.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    serde::Serialize,
-    serde::Deserialize,
-)]
-#[serde(transparent)]
-pub struct NameId(pub u64);
+number_type! {
+    /// Identifies a voter by its name, also between hosts with different files: a hash of the name.
+    NameId(u64)
+}
 
 impl NameId {
     /// Different names for `count` voters.
@@ -570,45 +529,21 @@ impl NameId {
     }
 }
 
-/// Identifies what a vote is for, usually a list of addresses. It is a hash, so hosts with
-/// different files have the same id for the same list.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    serde::Serialize,
-    serde::Deserialize,
-)]
-#[serde(transparent)]
-pub struct ListId(pub u64);
+number_type! {
+    /// Identifies what a vote is for, usually a list of addresses. It is a hash, so hosts with
+    /// different files have the same id for the same list.
+    ListId(u64)
+}
 
 impl ListId {
     /// No list.
     pub const NONE: Self = Self(0);
 }
 
-/// A hash of who votes, and for how long. Two votes count together only if they have the same.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    serde::Serialize,
-    serde::Deserialize,
-)]
-#[serde(transparent)]
-pub struct Digest(pub u128);
+number_type! {
+    /// A hash of who votes, and for how long. Two votes count together only if they have the same.
+    Digest(u128)
+}
 
 /// An enum whose values are words in the configuration or in JSON.
 pub trait Named: Copy {

@@ -146,3 +146,15 @@ fn write(path: &Path, text: &str) -> Result {
 fn as_postgres<'a>(argv: &[&'a str]) -> Vec<&'a str> {
     [&["setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "--"], argv].concat()
 }
+
+/// The first packet of a client that logs in as `user` to `database`.
+///
+/// # Panics
+/// If a name has a NUL.
+pub fn startup(user: &str, database: &str) -> Vec<u8> {
+    let mut packet = bytes::BytesMut::new();
+    let parameters = [("user", user), ("database", database)];
+    postgres_protocol::message::frontend::startup_message(parameters, &mut packet)
+        .expect("plain names");
+    packet.to_vec()
+}

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use netns_tests::netns::run_in;
 use netns_tests::peer::postgresql;
+use netns_tests::peer::postgresql::startup;
 use netns_tests::three_nodes::VIP;
 use netns_tests::{Error, Host, Proc, Result, Stamp, guide, pause, side_by_side, wait_until};
-use vipd_formats::wire::postgresql::startup;
 
 use super::site::{SECOND, Site, TIMEOUT};
 use crate::common::{status_text, wait_status};

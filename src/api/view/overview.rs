@@ -8,7 +8,7 @@ use vipd_core::monitoring::message::duration::format_duration;
 use vipd_core::monitoring::status::ProxyState;
 use vipd_core::node::event::drain::DrainPhase;
 
-use crate::api::summary::{
+use vipd_core::monitoring::verdict::{
     BgpSession, Group, Host, HostState, Level, Problem, State, Summary, refuses_clients,
 };
 

@@ -21,7 +21,7 @@ use vipd_core::monitoring::status::{
 use vipd_core::node::event::drain::DrainPhase;
 use vipd_formats::types::{Instant, Priority};
 
-use crate::api::summary::{self, Level, Now, State, Summary};
+use vipd_core::monitoring::verdict::{self, Level, Now, State, Summary};
 
 use super::serves;
 
@@ -261,7 +261,7 @@ fn overview(sheet: &mut MetricSheet, summary: &Summary) {
 }
 
 /// Distinguishes a group without a holder from one whose holder fails. The alerts need that.
-fn group_state(group: &summary::Group) -> f64 {
+fn group_state(group: &verdict::Group) -> f64 {
     match (group.state, &group.holder) {
         (State::Ok, _) => 0.0,
         (State::Warning, _) => 1.0,

@@ -7,7 +7,7 @@ use vipd_formats::types::Instant;
 use vipd_linux::state::events::EventLog;
 
 use crate::api::output::Event;
-use crate::api::summary::{Now, Summary};
+use vipd_core::monitoring::verdict::{Now, Summary};
 
 /// How many moves the page shows.
 const MOVES: usize = 12;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use vipd_core::commands::finding::Verdict;
 use vipd_linux::process::program;
 
-use super::{Diagnosis, Verdict};
+use crate::preflight::Diagnosis;
 
 const LIMIT: Duration = Duration::from_secs(10);
 /// Each has a file that begins with this letter while it is active.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use vipd_core::commands::finding::Verdict;
 use vipd_core::node::event::drain::LONGEST_IN_SHUTDOWN;
 use vipd_formats::config::{Config, Graceful};
 use vipd_linux::net::cards;
@@ -9,7 +10,7 @@ use vipd_linux::process::root::list::List;
 use vipd_linux::process::{program, shutdown_delay};
 use vipd_linux::system::image;
 
-use super::{Diagnosis, Verdict};
+use crate::preflight::Diagnosis;
 
 /// How long systemd may take to answer.
 const LIMIT: Duration = Duration::from_secs(5);

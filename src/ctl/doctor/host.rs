@@ -7,18 +7,19 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use vipd_core::commands::finding::Verdict;
 use vipd_core::monitoring::message::Name;
 use vipd_core::monitoring::status::Status;
+use vipd_core::monitoring::verdict::{Level, Problem, Summary};
 use vipd_formats::config::{Config, lint, same_host};
 use vipd_linux::process::program;
 use vipd_linux::system::{autostart, file};
 
-use crate::api::summary::{Level, Problem, Summary};
 use crate::daemon::kernel::gatekeeper;
+use crate::preflight::Diagnosis;
 use crate::setup::instance;
 
 use super::mentions::{self, Use};
-use super::{Diagnosis, Verdict};
 
 /// Problems of vipd for which doctor has tests of its own.
 const FOUND_ELSEWHERE: [Name; 12] = [

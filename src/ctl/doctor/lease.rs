@@ -4,13 +4,16 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use vipd_core::commands::finding::Verdict;
 use vipd_core::monitoring::message::duration::{format_duration, format_precisely};
 use vipd_core::monitoring::status::{RenewalStatus, Status};
 use vipd_formats::config::{Config, Lease, Member, Probe};
 use vipd_linux::check::Prober;
 use vipd_linux::system::{clock, timekeeping};
 
-use super::{Diagnosis, Verdict, queue_time};
+use crate::preflight::Diagnosis;
+
+use super::queue_time;
 
 /// The quickest of so many pings counts: the first one may have to wait for ARP.
 const PINGS: usize = 3;

@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use vipd_core::commands::finding::Verdict;
 use vipd_core::fencing::steps::sole_supplies;
 use vipd_core::health::progress::Sign;
 use vipd_core::health::proxy_checks;
@@ -37,14 +38,13 @@ use vipd_linux::fence::{Agents, Outcome, Run};
 use vipd_linux::process::root::list::List;
 use vipd_linux::state::key_copies;
 use vipd_linux::system::rights::{DAEMON, Rights};
-use vipd_linux::system::{clock, image, timekeeping};
+use vipd_linux::system::{image, timekeeping};
 
 use crate::api::client::Client;
 use crate::api::output::Finding;
+use crate::ctl::polling::poll_until;
 use crate::preflight::secrets::invalid_keys;
-use crate::preflight::unknown_host;
-
-pub use crate::preflight::{Diagnosis, Verdict};
+use crate::preflight::{Diagnosis, unknown_host};
 pub use host::network as network_settings;
 pub use lease::too_short;
 pub use pair::blind_pair;
@@ -52,7 +52,6 @@ pub use proxy_check::untested_proxy;
 
 /// How long vipd may take to hear the other hosts, and how often it is asked.
 const PEERS_LIMIT: Duration = Duration::from_secs(3);
-const PEERS_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a database server may take to answer.
 const SERVER_LIMIT: Duration = Duration::from_secs(5);
 
@@ -265,14 +264,16 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
 /// The status of the vipd of this host. After a start or a reload it does not know the other hosts
 /// and their files yet, so this waits for them, but not for long: they may be off.
 pub async fn status(socket: &Path) -> Option<Status> {
-    let end = clock::now() + PEERS_LIMIT;
-    loop {
-        let status = Client::new(socket.to_owned()).status().await.ok()?;
-        if network::knows_peers(&status) || clock::now() >= end {
-            return Some(status);
-        }
-        tokio::time::sleep(PEERS_INTERVAL).await;
-    }
+    let client = Client::new(socket.to_owned());
+    let is_final = |status: &Option<Status>| status.as_ref().is_none_or(network::knows_peers);
+
+    let mut last = None;
+    let ask = async || {
+        last = client.status().await.ok();
+        is_final(&last).then_some(())
+    };
+    poll_until(PEERS_LIMIT, ask).await;
+    last
 }
 
 /// The status of now, if a group has moved since the one `before`.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::if_nametoindex;
+use vipd_core::commands::finding::Verdict;
 use vipd_core::monitoring::message::Name;
 use vipd_core::monitoring::status::{PeerStatus, Role, Status, VoterStatus};
 use vipd_formats::config::{Config, Group, Member};
@@ -14,8 +15,9 @@ use vipd_linux::net::adverts::{self, Advertiser};
 use vipd_linux::net::firewall::{self, Traffic};
 use vipd_linux::system::image;
 
+use crate::preflight::Diagnosis;
+
 use super::host::sysctl;
-use super::{Diagnosis, Verdict};
 
 /// How long to listen for other routers: keepalived advertises once a second.
 const LISTEN: Duration = Duration::from_millis(2500);

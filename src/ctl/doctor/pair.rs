@@ -1,9 +1,10 @@
 //! Finds two nodes that fence each other and cannot tell which of them is cut off.
 
+use vipd_core::commands::finding::Verdict;
 use vipd_formats::config::{Config, Device, Member, Safety};
 use vipd_linux::check::gateway;
 
-use super::{Diagnosis, Verdict};
+use crate::preflight::Diagnosis;
 
 /// A warning if the node `host` has nothing to test its own network with before it fences the other.
 pub fn blind_pair(config: &Config, host: &str) -> Option<Diagnosis> {

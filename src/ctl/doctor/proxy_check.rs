@@ -1,14 +1,16 @@
 //! Finds services that no check tests, or that differ between the holder and a backup.
 
+use vipd_core::commands::finding::Verdict;
 use vipd_formats::config::{Check, Config, Effect, Group, On, Probe, Proxy, Run};
 use vipd_formats::types::Family;
 use vipd_linux::net::sockdiag;
+
+use crate::preflight::Diagnosis;
 
 use super::new_checks::NewChecks;
 use super::proposals::{Proposal, propose};
 use super::proxy_files::ProxyFiles;
 use super::service::Service;
-use super::{Diagnosis, Verdict};
 
 /// How to add a check where none was found that notices a hung proxy.
 pub(crate) const ADVICE: &str = "\

@@ -1,5 +1,6 @@
 //! What the configuration of a well-known proxy says about how to reach it.
 
+use crate::ctl::properties::Properties;
 use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -37,8 +38,8 @@ pub(crate) struct ProxyFiles {
 
 impl ProxyFiles {
     /// Reads the files that the unit names, or else those of its package. `shown` has the unit's
-    /// [`PROPERTIES`], as `systemctl show` prints them.
-    pub(crate) fn of_unit(unit: &str, shown: &str) -> Self {
+    /// [`PROPERTIES`].
+    pub(crate) fn of_unit(unit: &str, shown: &Properties) -> Self {
         let named = |option, usual: &str| {
             let files = named_files(shown, option);
             if files.is_empty() { vec![PathBuf::from(usual)] } else { files }
@@ -90,15 +91,13 @@ impl ProxyFiles {
 }
 
 /// The files after an option in the command of a unit.
-fn named_files(shown: &str, option: &str) -> Vec<PathBuf> {
-    let values = |key| shown.lines().filter_map(move |line| line.strip_prefix(key));
-
-    let mut environment: Vec<_> = values("Environment=").map(str::to_owned).collect();
-    for path in values("EnvironmentFiles=").filter_map(|value| value.split(" (").next()) {
+fn named_files(shown: &Properties, option: &str) -> Vec<PathBuf> {
+    let mut environment: Vec<_> = shown.values("Environment").map(str::to_owned).collect();
+    for path in shown.values("EnvironmentFiles").filter_map(|value| value.split(" (").next()) {
         environment.extend(file::read_text(Path::new(path), file::STATE));
     }
 
-    let command = values("ExecStart=").next().unwrap_or_default();
+    let command = shown.get("ExecStart");
     let files = lint::option_values(command, &environment.join("\n"), option);
     files.into_iter().map(PathBuf::from).filter(|path| path.is_absolute()).collect()
 }

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use vipd_core::commands::finding::Verdict;
 use vipd_core::monitoring::message::duration::format_precisely;
 use vipd_formats::config::{Config, Lease};
 use vipd_linux::net::queues::{self, Queue};
 
+use crate::preflight::Diagnosis;
 use crate::setup::uses::Uses;
-
-use super::{Diagnosis, Verdict};
 
 /// The kernel's usual queueing disciplines. Any other may hold frames back, or have more room.
 const PROMPT: [&str; 7] = ["noqueue", "mq", "pfifo_fast", "fq", "fq_codel", "clsact", "ingress"];

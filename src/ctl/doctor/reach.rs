@@ -7,11 +7,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use vipd_core::commands::finding::Verdict;
 use vipd_core::monitoring::status::Status;
 use vipd_formats::config::{Config, Node};
 use vipd_formats::types::is_link_local;
 
-use super::{Diagnosis, Verdict};
+use crate::preflight::Diagnosis;
 
 /// How long another host may take to accept a connection.
 const LIMIT: Duration = Duration::from_secs(2);

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
+use vipd_core::commands::finding::Verdict;
 use vipd_core::monitoring::message::duration::format_duration;
 use vipd_core::monitoring::status::Status;
 use vipd_core::node::event::reach::{AgentAnswer, AgentVerb, BgpStatus};
 use vipd_formats::config::{Check, Config, Group, Probe};
 use vipd_linux::attach;
 
-use super::{Diagnosis, Verdict};
+use crate::preflight::Diagnosis;
 
 /// A router takes one connection from each host, so only a running vipd can test its sessions. It
 /// reports those that are down by itself.

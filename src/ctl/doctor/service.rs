@@ -13,6 +13,7 @@ use vipd_linux::process::program::systemctl;
 use vipd_linux::system::cgroup::Cgroup;
 
 use super::proxy_files::{PROPERTIES, ProxyFiles};
+use crate::ctl::properties::Properties;
 
 /// How long systemd and the kernel may take to answer.
 const LIMIT: Duration = Duration::from_secs(5);
@@ -33,13 +34,17 @@ impl Service {
     /// Looks at the unit with this name, which may be short or an alias.
     pub(crate) async fn named(name: &str) -> Self {
         let name = format!("{}.service", name.trim_end_matches(".service"));
-        let shown = show(&name).await.unwrap_or_default();
-        let value = |key| shown.lines().find_map(|line| line.strip_prefix(key));
-        let unit = value("Id=").unwrap_or(&name).to_owned();
+        let names = format!("Id,LoadState,ActiveState,{PROPERTIES}");
+        let shown = Properties::read(Some(&name), &names, LIMIT).await.unwrap_or_default();
+
+        let unit = shown.values("Id").next().unwrap_or(&name).to_owned();
         let has_file = || UNIT_DIRS.iter().any(|dir| Path::new(dir).join(&unit).exists());
         Self {
-            is_installed: value("LoadState=").map_or_else(has_file, |state| state == "loaded"),
-            is_running: matches!(value("ActiveState="), Some("active" | "reloading")),
+            is_installed: shown
+                .values("LoadState")
+                .next()
+                .map_or_else(has_file, |state| state == "loaded"),
+            is_running: matches!(shown.get("ActiveState"), "active" | "reloading"),
             listeners: listeners_of_unit(&unit),
             files: ProxyFiles::of_unit(&unit, &shown),
             unit,
@@ -165,12 +170,6 @@ pub(crate) fn takes_clients_of(address: IpAddr, at: SocketAddr) -> bool {
     // Only the open socket shows whether one of IPv6 also takes IPv4.
     let open = sockdiag::proxy::listeners().unwrap_or_default();
     open.iter().find(|listener| listener.address == at).is_none_or(|found| found.is_dual_stack)
-}
-
-async fn show(unit: &str) -> Option<String> {
-    systemctl(&["show", "-p", "Id,LoadState,ActiveState", "-p", PROPERTIES, "--", unit], LIMIT)
-        .await
-        .ok()
 }
 
 /// The names of the services that run on this host.

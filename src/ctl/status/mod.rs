@@ -3,23 +3,19 @@
 mod wait;
 
 use std::io::{self, IsTerminal as _};
-use std::time::Duration;
 
 use jiff::Zoned;
 use vipd_core::monitoring::status::Status;
 
 use crate::api::client::Client;
-use crate::api::summary::{State, Summary};
 use crate::api::view::{self, View};
 use crate::cli::{Common, StatusArgs, exit};
+use vipd_core::monitoring::verdict::{State, Summary};
 
 use super::failure::Failure;
 use super::terminal::{self, json, json_line, print, size};
 
 pub(super) use wait::wait;
-
-/// The interval of requests to a vipd that has just started.
-const STARTUP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Moves the cursor home. Each line then ends with [`ERASE_LINE`], and the last is followed by
 /// [`ERASE_REST`].
@@ -36,7 +32,7 @@ pub(super) async fn status(common: &Common, args: &StatusArgs) -> Result<u8, Fai
     let Some(period) = args.watch else {
         let mut status = client.status().await?;
         while Summary::is_starting(&status) {
-            tokio::time::sleep(STARTUP_INTERVAL).await;
+            tokio::time::sleep(super::polling::PAUSE).await;
             status = client.status().await?;
         }
         let (text, state) = status_text(&status, common, args)?;

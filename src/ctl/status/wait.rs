@@ -12,13 +12,15 @@ use vipd_linux::state::key_copies;
 use vipd_linux::system::{autostart, clock, image};
 
 use crate::api::client::{Client, ClientError};
-use crate::api::summary::{Group, Host, HostState, State, Summary, is_as_intended, votes_now};
 use crate::cli::{CONFIG_FILE, Common, WITNESS_RUNTIME_DIR, exit};
 use crate::ctl::failure::Failure;
 use crate::ctl::is_witness;
 use crate::ctl::terminal::{json, print};
 use crate::daemon::state::file_on_disk;
 use crate::setup::{load, removed};
+use vipd_core::monitoring::verdict::{
+    Group, Host, HostState, State, Summary, is_as_intended, votes_now,
+};
 
 /// The pause between two questions for the status.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -12,7 +12,8 @@ use vipd_formats::types::{Instant, VoterIx, Voters};
 
 use crate::health::handover::{self, Backup, Decision, Eligibility, Holder, Restraints};
 
-use super::{Lease, LeaseKey, Rank, YieldReason};
+use super::{Lease, LeaseKey, Rank};
+use crate::health::handover::YieldReason;
 
 /// How long a node that did not take a group is not chosen again. Doubles with each failure.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);

@@ -8,7 +8,8 @@ use vipd_formats::wire::peer::{Denial, Entry, Message, Payload, Report};
 use crate::lease::votes::voter::VoteRequest;
 use crate::node::event::Action;
 
-use super::{ChangedGroups, GroupLease, Lease, LeaseKey, YieldReason};
+use super::{ChangedGroups, GroupLease, Lease, LeaseKey};
+use crate::health::handover::YieldReason;
 
 impl Lease {
     /// A session with a new run of `from` began.

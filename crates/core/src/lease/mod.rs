@@ -89,7 +89,6 @@ use lists::AddressLists;
 use peers::NotCompared;
 use unresolved::Proofs;
 
-pub use crate::health::handover::YieldReason;
 pub use group_lease::{Candidate, GroupLease, PlainRole, Verdict};
 pub use lapse::{LONGEST_ISOLATION, LONGEST_SUSPENSION, PROBATION, Suspension};
 pub use lending::Borrower;

@@ -632,7 +632,7 @@ pub enum PasswordError {
 /// # Errors
 /// If it is empty, contains a NUL byte, or is longer than 8 bytes.
 pub fn password(bytes: &[u8]) -> Result<[u8; 8], PasswordError> {
-    let bytes = bytes.strip_prefix(crate::wire::text::BYTE_ORDER_MARK).unwrap_or(bytes);
+    let bytes = crate::wire::text::bytes_without_mark(bytes);
     let bytes = bytes.strip_suffix(b"\n").unwrap_or(bytes);
     let bytes = bytes.strip_suffix(b"\r").unwrap_or(bytes);
 

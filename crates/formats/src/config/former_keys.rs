@@ -37,7 +37,7 @@ mod tests {
 
         let (config, _) = parse(text).unwrap();
         assert_eq!(config.groups[0].proxy.as_ref().unwrap().failure_expiry.as_secs(), 7 * 60);
-        assert_eq!(config.file_hash(), 0);
+        assert_eq!(config.file_hash(), 70_884_154_353_744_630);
 
         assert!(parse(&format!("{text}failure-expiry = '1m'")).is_err());
     }

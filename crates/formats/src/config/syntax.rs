@@ -40,7 +40,7 @@ pub(super) fn beside(
 fn look_alike(text: &str, start: usize) -> Option<Diagnostic> {
     let code = text.get(start..)?.split(['\n', '#']).next()?;
     // A byte order mark is allowed at the very beginning.
-    let rest = code.strip_prefix('\u{feff}').filter(|_| start == 0).unwrap_or(code);
+    let rest = if start == 0 { crate::wire::text::without_mark(code) } else { code };
     let (at, found) = LookAlike::find(rest)?;
     let at = start + code.len() - rest.len() + at;
     let d = Diagnostic::error(at..at + found.length(), format!("not TOML: this is {found}"));

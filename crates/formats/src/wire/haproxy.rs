@@ -1,6 +1,5 @@
 //! The table of servers that HAProxy sends for `show stat`, in CSV (management.txt §9.1).
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A server in HAProxy's table.
@@ -54,7 +53,7 @@ pub enum Error {
     Nothing,
     /// A line has fewer fields than are needed.
     #[error("line {0} of HAProxy's answer is cut short")]
-    Short(usize),
+    Short(u64),
 }
 
 /// The servers of a table; lines of frontends, backends and listeners are left out.
@@ -94,18 +93,21 @@ const BACKEND: &str = "1";
 const SERVER: &str = "2";
 
 fn lines_of(kind: &str, text: &str) -> Result<Vec<Server>, Error> {
-    let mut lines = text.lines().enumerate().filter(|(_, l)| !l.trim().is_empty());
-    let (_, first) = lines.next().ok_or(Error::Nothing)?;
+    let text = text.trim_start();
+    let first = text.lines().next().ok_or(Error::Nothing)?;
     let columns = first.strip_prefix("# ").and_then(Columns::of).ok_or_else(|| {
         let clean = first.chars().filter(|c| !c.is_control()).take(100);
         Error::Other(clean.collect())
     })?;
+
+    let mut table = csv::ReaderBuilder::new().flexible(true).from_reader(text.as_bytes());
+    let mut line = csv::StringRecord::new();
     let mut found = Vec::new();
     let mut trackers = Vec::new();
-    for (i, line) in lines {
-        let fields = fields(line, columns.last());
-        let field =
-            |column: usize| fields.get(column).map(AsRef::as_ref).ok_or(Error::Short(i + 1));
+    // Reading a text cannot fail.
+    while table.read_record(&mut line).unwrap_or(false) {
+        let number = line.position().map_or(0, csv::Position::line);
+        let field = |column: usize| line.get(column).ok_or(Error::Short(number));
         let optional = |column: Option<usize>| field(column?).ok().filter(|text| !text.is_empty());
         if field(columns.kind)? != kind {
             continue;
@@ -173,14 +175,6 @@ impl Columns {
             age: column("lastchg"),
         })
     }
-
-    /// The last field that is needed. A line has about a hundred, and some sixty are read.
-    fn last(&self) -> usize {
-        [self.backend, self.name, self.status, self.kind, self.check]
-            .into_iter()
-            .chain([self.backup, self.agent, self.age].into_iter().flatten())
-            .fold(0, usize::max)
-    }
 }
 
 fn state(status: &str, check: &str) -> State {
@@ -193,40 +187,6 @@ fn state(status: &str, check: &str) -> State {
         "DOWN" | "NOLB" | "DRAIN" => State::Down,
         _ => State::WithoutCheck,
     }
-}
-
-/// The fields of a line up to number `last`. A field that starts with a quote ends at the next
-/// single quote, and two quotes stand for one (RFC 4180).
-fn fields(line: &str, last: usize) -> Vec<Cow<'_, str>> {
-    let mut found = Vec::with_capacity(last + 1);
-    let mut rest = Some(line);
-    while let Some(line) = rest
-        && found.len() <= last
-    {
-        let Some(quoted) = line.strip_prefix('"') else {
-            let (field, more) = line.split_once(',').map_or((line, None), |(f, m)| (f, Some(m)));
-            found.push(Cow::Borrowed(field));
-            rest = more;
-            continue;
-        };
-        let mut field = String::new();
-        let mut left = quoted;
-        loop {
-            let (part, after) = left.split_once('"').unwrap_or((left, ""));
-            field.push_str(part);
-            left = after;
-            match after.strip_prefix('"') {
-                Some(more) => {
-                    field.push('"');
-                    left = more;
-                }
-                None => break,
-            }
-        }
-        found.push(Cow::Owned(field));
-        rest = left.split_once(',').map(|(_, more)| more);
-    }
-    found
 }
 
 #[cfg(test)]
@@ -269,8 +229,6 @@ mod tests {
         let found = servers(&format!("{HEADER}\n{rows}\n")).unwrap();
         assert_eq!(found.iter().map(Server::path).collect::<Vec<_>>(), ["b/s"]);
         assert_eq!(found[0].state, State::Up);
-        assert_eq!(fields("\"a,\"\"b\"\"\",c,\"d", 9), ["a,\"b\"", "c", "d"]);
-        assert_eq!(fields("a,b,c,d", 1), ["a", "b"]);
     }
 
     #[test]

@@ -1,30 +1,8 @@
-//! The start of a PostgreSQL session: the start-up packet, and the server's first messages
+//! The start of a PostgreSQL session: the server's first messages
 //! (PostgreSQL documentation, "Message Formats", protocol 3.0).
 
-/// Protocol 3.0.
-const VERSION: u32 = 0x0003_0000;
 /// No message before a session starts is longer; libpq has the same limit.
 const LONGEST: usize = 30_000;
-
-/// The start-up packet of a client that logs in as `user` to `database`.
-///
-/// A NUL ends a value.
-pub fn startup(user: &str, database: &str) -> Vec<u8> {
-    let mut body = VERSION.to_be_bytes().to_vec();
-    for text in ["user", user, "database", database, "application_name", "vipd"] {
-        body.extend(text.bytes().take_while(|b| *b != 0));
-        body.push(0);
-    }
-    body.push(0);
-    let length = u32::try_from(body.len() + 4).unwrap_or(u32::MAX);
-    [&length.to_be_bytes()[..], &body].concat()
-}
-
-/// Asks the server for TLS: the length of the message, and the code 1234.5679.
-pub const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
-
-/// The client ends the session.
-pub const TERMINATE: [u8; 5] = [b'X', 0, 0, 0, 4];
 
 /// A message from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -159,14 +137,6 @@ mod tests {
     fn bytes(kind: u8, body: &[u8]) -> Vec<u8> {
         let length = u32::try_from(body.len() + 4).unwrap().to_be_bytes();
         [&[kind], &length[..], body].concat()
-    }
-
-    #[test]
-    fn a_start_up_packet_is_as_the_protocol_says() {
-        let packet = startup("vipd", "a\0pp");
-        let expected = b"\0\x03\0\0user\0vipd\0database\0a\0application_name\0vipd\0\0";
-        assert_eq!(&packet[4..], expected);
-        assert_eq!(packet[..4], [0, 0, 0, u8::try_from(packet.len()).unwrap()]);
     }
 
     #[test]

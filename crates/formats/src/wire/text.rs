@@ -3,12 +3,17 @@
 
 use std::fmt;
 
-/// What some editors put at the beginning of a file in UTF-8.
-pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+/// What editors on Windows put at the start of a file.
+pub const BYTE_ORDER_MARK: &str = "\u{feff}";
+
+/// The bytes of a file without it.
+pub fn bytes_without_mark(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(bytes)
+}
 
 /// A text without the byte order mark at its beginning.
 pub fn without_mark(text: &str) -> &str {
-    text.strip_prefix('\u{feff}').unwrap_or(text)
+    text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)
 }
 
 /// A character that is invisible, or is easily taken for another one.

@@ -3,6 +3,8 @@
 
 use std::io;
 
+use bytes::BytesMut;
+use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_postgres::config::SslMode;
@@ -11,7 +13,7 @@ use tokio_postgres::{NoTls, SimpleQueryMessage};
 use vipd_core::health::progress::{Clues, Sign};
 use vipd_core::monitoring::status::NodeCheck;
 use vipd_formats::config::{Postgresql, ServerRole, TlsClient, Trust};
-use vipd_formats::wire::postgresql::{Message, Refusal, TERMINATE, message, startup};
+use vipd_formats::wire::postgresql::{Message, Refusal, message};
 use zeroize::Zeroizing;
 
 use crate::client::http::Stream;
@@ -128,8 +130,14 @@ impl Server {
         let stream = self.connect(self.what.tls.clone(), limit).await?;
         let mut stream = stream.ok_or_else(|| self.failed(tls::NOT_OFFERED))?;
         let Postgresql { address, user, database, .. } = &self.what;
+
+        let mut startup = BytesMut::new();
+        let parameters = [("user", &**user), ("database", database), ("application_name", "vipd")];
+        frontend::startup_message(parameters, &mut startup)
+            .map_err(|e| self.failed(&e.to_string()))?;
+
         let exchange = async {
-            stream.write_all(&startup(user, database)).await.map_err(|e| tls::why(&e))?;
+            stream.write_all(&startup).await.map_err(|e| tls::why(&e))?;
             let answer = read_answer(&mut stream).await;
             // The server would log a connection that ends without closing its TLS.
             let _ = stream.shutdown().await;
@@ -228,7 +236,9 @@ async fn read_answer(stream: &mut impl Stream) -> Result<&'static str, String> {
                 // The server would log any other answer than a password.
                 Message::Authentication(_) => return Ok("asks for authentication"),
                 Message::Ready => {
-                    let _ = stream.write_all(&TERMINATE).await;
+                    let mut goodbye = BytesMut::new();
+                    frontend::terminate(&mut goodbye);
+                    let _ = stream.write_all(&goodbye).await;
                     return Ok("is ready");
                 }
                 // The server may still refuse the client after this, for lack of connections.

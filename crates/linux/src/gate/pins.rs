@@ -9,16 +9,13 @@ use std::sync::Arc;
 use nix::sys::statfs::{BPF_FS_MAGIC, statfs};
 use vipd_formats::types::{GateId, Instant};
 
-use crate::system::clock;
-
 use super::bpf::{self, Map, Program};
 use super::error::GateError;
 use super::object::{Code, MapSpec, Object};
 use super::requirements::Platform;
 use super::{MAX_OPEN, PREFIX};
+use crate::system::clock;
 
-/// The file with the id of the current boot.
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 const FIRST_KEY: [u8; 4] = [0; 4];
 
 #[derive(Debug)]
@@ -281,10 +278,10 @@ pub(super) fn is_bpffs(dir: &Path) -> io::Result<bool> {
 }
 
 fn boot_id() -> Result<u128, GateError> {
-    let kernel = |e| GateError::Kernel { doing: format!("read {BOOT_ID}"), source: e };
-    let text = fs::read_to_string(BOOT_ID).map_err(kernel)?;
-    let digits: String = text.chars().filter(char::is_ascii_hexdigit).collect();
-    u128::from_str_radix(&digits, 16).map_err(|e| kernel(io::Error::other(e)))
+    clock::boot_number().map_err(|source| GateError::Kernel {
+        doing: "read the id of this boot".to_owned(),
+        source,
+    })
 }
 
 fn random() -> io::Result<GateId> {

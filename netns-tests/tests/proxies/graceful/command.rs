@@ -1,6 +1,5 @@
 //! What the commands, the events and the metrics tell an operator.
 
-
 use nix::sys::signal::Signal;
 
 use netns_tests::cluster::{printed, wait_event};

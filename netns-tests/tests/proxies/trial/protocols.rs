@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use netns_tests::Stamp;
+use netns_tests::peer::postgresql::startup;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
-use vipd_formats::wire::postgresql::startup;
 
 use super::files::TLS_PORT;
 use super::story::Proxy;

@@ -1,6 +1,6 @@
 //! The client probe in the status: what each backup finds, and the conditions that follow.
 
-use vipd_formats::types::{GroupId, Instant, Priority};
+use vipd_formats::types::{GroupId, Instant};
 use vipd_formats::wire::peer::client_probe::{Finding, Reach};
 use vipd_formats::wire::peer::name_hash;
 use vipd_formats::wire::peer::notice::Reply;
@@ -109,7 +109,7 @@ impl ClientProbe {
             let own: Vec<_> =
                 probe.comparison.confirmed(now).filter(|((of, _), _)| *of == node).collect();
             let (_, first) = own.first()?;
-            if first.reply == Reply::Refused && !seems_able(candidate) {
+            if first.reply == Reply::Refused && !candidate.can_serve() {
                 return None;
             }
 
@@ -154,11 +154,6 @@ impl ClientProbe {
         }
         all
     }
-}
-
-/// Whether a node may serve. Otherwise it is no news that its proxy refuses clients.
-fn seems_able(node: &CandidateStatus) -> bool {
-    node.priority > Some(Priority::LEAST) || node.is_ready_backup || node.awaits_role
 }
 
 /// The condition for a holder that does not answer some backups.

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use vipd_formats::config::Config;
 use vipd_formats::types::{FilePlace, Instant, VoterIx, Voters};
 
+use crate::health::handover::YieldReason;
 use crate::health::rank::Rank;
 use crate::lease::votes::list::AddressList;
 use crate::lease::votes::record::StoredRecord;
-use crate::lease::{Lease, Setup, Transition, Verdict, YieldReason};
+use crate::lease::{Lease, Setup, Transition, Verdict};
 use crate::monitoring::message;
 use crate::monitoring::status::reason::{LossReason, Reason, deciding_difference};
 use crate::node::affinity::Affinity;

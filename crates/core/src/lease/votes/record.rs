@@ -203,11 +203,6 @@ impl Agreement {
         self.state.accepted.is_some() || self.told.values().any(is_current)
     }
 
-    /// Whether a proposal of this voter is under way.
-    pub fn is_proposing(&self) -> bool {
-        self.proposal.is_some()
-    }
-
     /// Sets whether this voter may take part in the next choice: not before all votes have ended
     /// that it granted under earlier records, and not while another host uses its vote.
     pub fn set_ready(&mut self, is_ready: bool) {

@@ -5,6 +5,7 @@ use vipd_formats::types::{Family, Instant};
 use vipd_formats::wire::peer::fact::Fact;
 
 use crate::monitoring::message::Monitoring;
+use crate::monitoring::message::headline;
 use crate::monitoring::message::row::Sharing;
 use crate::monitoring::status::{BuildStatus, Condition, Name, Role, Severity, Status};
 use crate::node::event::notice::{Notice, PeerNotices};
@@ -16,9 +17,8 @@ pub(super) fn notices(status: &Status) -> Vec<Notice> {
         status.conditions.iter().filter(|c| c.about.is_none() && c.severity >= Severity::Warn);
     let shared: Vec<_> = own.filter(|condition| condition.name.is_shared()).collect();
     for fault in &shared {
-        let first_sentence = fault.text.split(". ").next().unwrap_or_default();
         all.push(Notice {
-            detail: first_sentence.to_owned(),
+            detail: headline(&fault.text).to_owned(),
             ..Notice::new(Fact::Fault { condition: fault.name.as_str() }, fault.since)
         });
 

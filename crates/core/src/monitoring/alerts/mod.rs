@@ -40,6 +40,7 @@ use vipd_formats::config::{Config, EffectKind, Hook, HookKind};
 use vipd_formats::types::{Family, Instant};
 use vipd_formats::wire::peer::fact::Fact;
 
+use crate::monitoring::message::headline;
 use crate::monitoring::message::row::About;
 use crate::monitoring::status::{Condition, GroupStatus, Name, Note, Severity, Status};
 use crate::monitoring::verdict::{Group, Problem, Summary};
@@ -134,7 +135,7 @@ impl<'p> Poll<'p> {
             self.failing_checks().filter(|condition| condition.severity < Severity::Warn);
         let failure =
             excused.find(|condition| self.has_failed_in_service || only_warns(condition))?;
-        failure.text.split(". ").next()
+        Some(headline(&failure.text))
     }
 
     /// The warnings that are no concern of this host, each with the host that has it.

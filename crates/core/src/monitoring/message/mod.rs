@@ -124,6 +124,11 @@ impl Words {
     }
 }
 
+/// What a text of [`Words`] says has happened, without the effect and the advice.
+pub(crate) fn headline(text: &str) -> &str {
+    text.split_once(". ").map_or(text, |(first, _)| first)
+}
+
 impl Note {
     /// A fact that happened at this time.
     pub fn new(at: Instant, fact: impl Into<Words>) -> Self {

@@ -41,7 +41,7 @@ pub(crate) fn witness_status(
 /// keeps from serving sends no priority.
 fn add_readiness(health: &PeerHealth, now: Instant, view: LeaseView<'_>, group: &mut GroupStatus) {
     for (voter, node) in VoterIx::all().zip(&mut group.candidates) {
-        let is_able = node.priority > Some(Priority::LEAST) || node.awaits_role;
+        let is_able = node.can_serve();
         let is_compared = is_able && group.active.is_some() && view.lease.is_alive(now, voter);
 
         let answer = health.answer(now, voter, &group.name).filter(|_| is_compared);

@@ -62,6 +62,11 @@ pub struct CandidateStatus {
 }
 
 impl CandidateStatus {
+    /// Whether its rank lets it serve, at once or as soon as its database has the role.
+    pub(crate) fn can_serve(&self) -> bool {
+        self.priority > Some(Priority::LEAST) || self.is_ready_backup || self.awaits_role
+    }
+
     /// Whether it is known to serve some clients worse than a sound node would.
     pub(crate) fn is_flawed(&self) -> bool {
         self.standing.as_ref().and_then(Reported::known).is_some_and(Standing::is_flawed)

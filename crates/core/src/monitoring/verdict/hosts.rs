@@ -230,9 +230,6 @@ fn state(
             d.topic == Topic::Ban && node == Some(name) && of == Some(&*group.name)
         })
     };
-    let is_able = |s: &CandidateStatus| {
-        s.is_ready_backup || s.awaits_role || (s.priority.is_some() && !unfit(s))
-    };
     let is = |ready, group, s| status.readiness(group, s).ready == ready;
     let is_cut_off = name == status.node && status.conditions.iter().any(bars);
     let fencing = status.fencing.iter().find(|f| f.node == name);
@@ -258,9 +255,9 @@ fn state(
         HostState::NotReady
     } else if !all.is_empty() && all.iter().all(in_maintenance) {
         HostState::Maintenance
-    } else if all.iter().any(|(g, s)| is_able(s) && is(Ready::Yes, g, s)) {
+    } else if all.iter().any(|(g, s)| s.can_serve() && is(Ready::Yes, g, s)) {
         HostState::Ready
-    } else if all.iter().any(|(g, s)| is_able(s) || is(Ready::NotYetKnown, g, s)) {
+    } else if all.iter().any(|(g, s)| s.can_serve() || is(Ready::NotYetKnown, g, s)) {
         HostState::NotReady
     } else if all
         .iter()

@@ -1,5 +1,6 @@
 //! The verdict on a group, in words.
 
+use crate::monitoring::message::headline;
 use crate::monitoring::message::row::Clients;
 use crate::monitoring::status::{Name, Ready, Reported, Standing};
 
@@ -246,7 +247,7 @@ fn why_no_help(group: &Group, host: &Host) -> Option<String> {
         HostState::Banned => "is banned",
         HostState::Unfit => "is unhealthy",
         _ if let Some(readiness) = unready => {
-            return readiness.why.split(". ").next().map(str::to_owned);
+            return Some(headline(&readiness.why).to_owned());
         }
         HostState::NotReady => "does not vote",
         HostState::Serves

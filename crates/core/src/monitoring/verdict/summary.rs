@@ -4,6 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use vipd_formats::types::Instant;
 
+use crate::monitoring::message::headline;
 use crate::monitoring::message::row::Takeover;
 use crate::monitoring::status::{
     Condition, Name, ProxyState, Readiness, Ready, Reported, Severity, Standing, Status,
@@ -362,7 +363,7 @@ impl Problem {
 
     /// What is wrong, without the effect and the advice.
     pub(crate) fn first_sentence(&self) -> &str {
-        self.text.split(". ").next().unwrap_or_default()
+        headline(&self.text)
     }
 
     /// The name of the condition, and those of the conditions that it causes.

@@ -470,13 +470,6 @@ impl Group {
         own.filter(|ip| Family::of(*ip) == family).or(node.address_of(family))
     }
 
-    /// The interfaces that the file names for the adverts, the addresses and the routes.
-    pub fn named_interfaces(&self) -> impl Iterator<Item = &str> {
-        let addresses = self.addresses.iter().map(|address| &address.interface);
-        let routes = self.routes.iter().map(|route| &route.interface);
-        [&self.interface].into_iter().chain(addresses).chain(routes).filter_map(Option::as_deref)
-    }
-
     /// Whether the group must stop and start again to become `new`: other routers would not
     /// understand both at once, or the proxy is another one.
     pub fn needs_restart(&self, new: &Self) -> bool {

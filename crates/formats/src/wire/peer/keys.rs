@@ -14,7 +14,7 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
-use crate::wire::text::{BYTE_ORDER_MARK, LookAlike, NotUtf8, is_utf16};
+use crate::wire::text::{LookAlike, NotUtf8, bytes_without_mark, is_utf16};
 
 use crate::types::{Incarnation, NameId};
 
@@ -118,7 +118,7 @@ impl Keyring {
         if is_utf16(file) {
             return Err(KeyError::Utf16);
         }
-        let file = file.strip_prefix(BYTE_ORDER_MARK).unwrap_or(file);
+        let file = bytes_without_mark(file);
         // The vector never grows, because that would leave copies of keys in memory.
         let mut keys = Vec::with_capacity(Self::MOST);
         let mut lines = [0; Self::MOST];

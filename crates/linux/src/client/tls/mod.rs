@@ -23,9 +23,10 @@ pub(crate) use self::explain::explain;
 use crate::lock;
 use crate::system::file;
 use crate::system::reason::reason;
+use bytes::BytesMut;
+use postgres_protocol::message::frontend;
 use vipd_formats::config::{Identity, TlsClient, Trust};
 use vipd_formats::wire::certificate::Certificate;
-use vipd_formats::wire::postgresql::SSL_REQUEST;
 
 use verify::{Trusted, Verifier};
 
@@ -92,7 +93,10 @@ impl Client {
         mut stream: TcpStream,
     ) -> Result<Option<TlsStream<TcpStream>>, String> {
         let host = stream.peer_addr().map_err(|e| why(&e))?.ip().to_string();
-        stream.write_all(&SSL_REQUEST).await.map_err(|e| why(&e))?;
+
+        let mut request = BytesMut::new();
+        frontend::ssl_request(&mut request);
+        stream.write_all(&request).await.map_err(|e| why(&e))?;
         if stream.read_u8().await.map_err(|e| why(&e))? != b'S' {
             return Ok(None);
         }

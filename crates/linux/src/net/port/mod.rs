@@ -219,15 +219,6 @@ impl Port {
         }
         result
     }
-
-    /// Sends one advert; see [`send_adverts`](Self::send_adverts).
-    ///
-    /// # Errors
-    /// The interface is down, its queue is full, the source address is missing, or there is no
-    /// route.
-    pub fn send_advert(&self, to: IpAddr, bytes: &[u8]) -> io::Result<()> {
-        self.send_adverts(&[(to, bytes)]).error.map_or(Ok(()), Err)
-    }
 }
 
 /// How many datagrams the kernel has dropped since its `last` report of a running total, which wraps around.
