@@ -9,7 +9,7 @@ use crate::monitoring::status::{DecisionStatus, Name};
 use crate::monitoring::verdict::{self, Host, HostState, Level, Problem};
 use crate::node::event::decisions::Topic;
 
-use super::Poll;
+use super::poll::Poll;
 
 /// Warnings that begin within this time probably have one cause.
 pub(super) const TOGETHER: Duration = Duration::from_secs(30);

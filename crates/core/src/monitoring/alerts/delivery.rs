@@ -7,15 +7,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use vipd_formats::types::{Instant, Named as _, named};
+use vipd_formats::types::{Instant, Named as _};
 use vipd_formats::wire::peer::fact::Fact;
 
 use crate::monitoring::message::Monitoring;
 use crate::monitoring::status::{Condition, Note, Severity, Status};
 use crate::node::event::notice::Notice;
 
-use super::incident::FLAP_WINDOW;
+use super::alert::{Alert, Kind};
 use super::last_word::{LastWords, Word};
+use super::times::FLAP_WINDOW;
 use super::words;
 
 /// How many alerts may wait. The oldest one gives way.
@@ -29,61 +30,6 @@ const HOLDER_FIRST: Duration = Duration::from_millis(500);
 const COURTESY: Duration = Duration::from_secs(4);
 /// Two hosts may date the same event differently by so much.
 const SKEW: Duration = Duration::from_secs(2);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Kind {
-    Down,
-    Failover,
-    Warning,
-    Served,
-    Repaired,
-    Resolved,
-    Flapping,
-}
-
-named!(Kind {
-    "down" => Down,
-    "failover" => Failover,
-    "warning" => Warning,
-    "served" => Served,
-    "repaired" => Repaired,
-    "resolved" => Resolved,
-    "flapping" => Flapping,
-});
-
-impl Kind {
-    /// The alerts of other hosts that say what this one would.
-    fn equivalents(self) -> &'static [Self] {
-        match self {
-            Self::Down => &[Self::Down, Self::Flapping],
-            Self::Failover => &[Self::Failover, Self::Served],
-            Self::Warning => &[Self::Warning, Self::Failover, Self::Down, Self::Served],
-            Self::Served => &[Self::Served, Self::Resolved],
-            Self::Repaired => &[Self::Repaired],
-            Self::Resolved => &[Self::Resolved],
-            Self::Flapping => &[Self::Flapping],
-        }
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Alert {
-    pub(super) group: String,
-    pub(super) kind: Kind,
-    pub(super) severity: Severity,
-    pub(super) headline: String,
-    pub(super) details: String,
-    pub(super) raised_at: Instant,
-    /// An equivalent alert that was raised after this time is about the same event.
-    pub(super) since: Instant,
-    /// Whether this host heard no other one, so that only its own network may have failed.
-    pub(super) was_cut_off: bool,
-    /// The subjects of the concerns that need an alert of their own, or of the repairs. No other alert
-    /// replaces this one.
-    pub(super) subjects: Vec<String>,
-    /// The keys of all concerns that it is the first to tell, as far as this host knows.
-    pub(super) covers: Vec<String>,
-}
 
 fn receipt<'a>(hook: &'a str, group: &'a str, kind: Kind) -> Fact<'a> {
     Fact::Sent { hook, group, kind: kind.word() }

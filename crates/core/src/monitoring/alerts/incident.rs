@@ -14,27 +14,25 @@ use crate::monitoring::status::{Cause, Name, Role, Severity};
 use crate::monitoring::verdict::{HostState, State};
 use crate::node::event::notice::Notice;
 
+use super::alert::News;
+use super::alert::{Alert, Kind};
 use super::concerns::{self, Concern, TOGETHER, Urgency};
-use super::delivery::{Alert, Kind};
 use super::lasting::LastingVerdict;
+use super::poll::Poll;
 use super::repairs::Repairs;
 use super::sight::Sight;
 use super::start::Start;
-use super::{Poll, words};
+use super::times::{CALM, FLAP_WINDOW, LONG_OUTAGE};
+use super::words;
 
 /// After a boot, the network and the other hosts may need this long.
 const BOOT_TIME: Duration = Duration::from_mins(1);
 /// A host that learns of a move later than this was away, and leaves the alert to the others.
 const RECENT_MOVE: Duration = Duration::from_secs(15);
-/// For how long nothing must be wrong before an incident ends.
-pub(super) const CALM: Duration = Duration::from_secs(10);
-/// A group flaps if it raises the same alarm for the third time within this time.
-pub(super) const FLAP_WINDOW: Duration = Duration::from_mins(10);
+/// How often an alarm may come within [`FLAP_WINDOW`] before the group flaps.
 const REPEATS: usize = 2;
 /// The end of a warning is repeated until its notice has expired on the other hosts.
 const RETRACTION_POLLS: u8 = 6;
-/// An outage of this length is no flapping, and is always reported.
-pub(super) const LONG_OUTAGE: Duration = Duration::from_secs(15);
 /// An alert that is raised this long after an outage began is not the one that calls it flapping.
 const AFTER_FLAPPING: Duration = Duration::from_secs(10);
 /// The same for a host that is cut off, which proves nothing about the clients.
@@ -44,54 +42,6 @@ const LONG_BLINDNESS: Duration = Duration::from_mins(1);
 const ALL_CLEAR_TIME: Duration = Duration::from_mins(30);
 /// This long after a takeover, a host knows whether it still hears any host or reaches any machine.
 const PROBE_TIME: Duration = Duration::from_secs(4);
-
-/// What an alert is about.
-#[derive(Debug)]
-pub(super) enum News<'a> {
-    Down,
-    /// This host cannot know whether clients are served.
-    CutOff,
-    Failover(&'a Move),
-    /// The group has followed the primary of a database, for whatever reason that has changed.
-    NewPrimary(&'a Move),
-    /// There is at least one concern.
-    Warning(Vec<Concern>),
-    /// A host serves after a time in which none did, and this one did not run.
-    Restarted {
-        is_calm: bool,
-    },
-    /// The end of an incident that this host has not followed.
-    Settled,
-    /// Clients are served again, but something else is still wrong.
-    Served {
-        outage: Duration,
-    },
-    /// These concerns have ended, but another one stands, here or on another host.
-    Repaired(Vec<Concern>),
-    Resolved {
-        after: Duration,
-        outage: Duration,
-    },
-    Flapping {
-        alarms: usize,
-    },
-}
-
-impl News<'_> {
-    pub(super) fn kind(&self) -> Kind {
-        match self {
-            Self::Down => Kind::Down,
-            Self::Failover(_) | Self::NewPrimary(_) => Kind::Failover,
-            Self::Repaired(_) => Kind::Repaired,
-            Self::CutOff | Self::Warning(_) => Kind::Warning,
-            Self::Served { .. } | Self::Restarted { is_calm: false } => Kind::Served,
-            Self::Resolved { .. } | Self::Restarted { is_calm: true } | Self::Settled => {
-                Kind::Resolved
-            }
-            Self::Flapping { .. } => Kind::Flapping,
-        }
-    }
-}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Incident {

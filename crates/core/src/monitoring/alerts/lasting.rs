@@ -8,7 +8,7 @@ use vipd_formats::types::Instant;
 use crate::monitoring::status::Name;
 use crate::monitoring::verdict::State;
 
-use super::Poll;
+use super::poll::Poll;
 use super::sight::Sight;
 
 /// After how many polls a change counts, unless the group tolerates longer pauses. Polls are counted,

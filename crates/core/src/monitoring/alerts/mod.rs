@@ -2,23 +2,26 @@
 //!
 //! Each host has a monitor, which decides by itself what is worth an alert. The monitors only tell each
 //! other what they have delivered, so that the others can drop their copies. No host relies on another
-//! one to send. Only one finding here affects where an address goes: a host without a default route is
-//! chosen last.
+//! one to send.
+//!
+//! Each file uses only those above it:
 //!
 //! | file | job |
 //! |---|---|
+//! | `times`, `poll` | the times that several parts go by; what the monitor sees of a group |
 //! | `sight` | whether this host has the evidence to speak of clients |
 //! | `lasting` | which changes of a verdict last |
 //! | `concerns` | what is worth a warning, and after what time |
-//! | `incident` | which alerts a group raises |
+//! | `alert`, `words` | what an alert is about, and what it says |
 //! | `repairs` | which concerns have ended beside others |
 //! | `start` | whether vipd has started during an outage |
-//! | `words` | what they say |
-//! | `delivery` | the queue of a hook, and which host sends |
+//! | `incident` | which alerts a group raises |
 //! | `last_word` | whether a hook still waits for an all-clear |
+//! | `delivery` | the queue of a hook, and which host sends |
 //! | `devices` | which nodes could not be fenced |
 //! | `faults` | the faults of this host that every host shows |
 
+mod alert;
 mod concerns;
 mod delivery;
 mod devices;
@@ -26,9 +29,11 @@ mod faults;
 mod incident;
 mod last_word;
 mod lasting;
+mod poll;
 mod repairs;
 mod sight;
 mod start;
+mod times;
 mod words;
 
 use std::collections::BTreeMap;
@@ -36,23 +41,23 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use vipd_formats::config::{Config, EffectKind, Hook, HookKind};
+use vipd_formats::config::{Config, Hook, HookKind};
 use vipd_formats::types::{Family, Instant};
 use vipd_formats::wire::peer::fact::Fact;
 
-use crate::monitoring::message::headline;
 use crate::monitoring::message::row::About;
-use crate::monitoring::status::{Condition, GroupStatus, Name, Note, Severity, Status};
-use crate::monitoring::verdict::{Group, Problem, Summary};
+use crate::monitoring::status::{Name, Note, Severity, Status};
+use crate::monitoring::verdict::Summary;
 use crate::node::event::notice::Notice;
 
-use delivery::{Alert, Queue};
+use alert::Alert;
+use delivery::Queue;
 use faults::DefaultRoutes;
 use incident::Incident;
 use lasting::LastingVerdict;
+use poll::Poll;
 
-/// The time between two polls.
-pub const INTERVAL: Duration = Duration::from_secs(1);
+pub use times::INTERVAL;
 
 /// A new file has reached all hosts after this time, also if they are busy.
 const ROLLOUT_TIME: Duration = Duration::from_secs(5);
@@ -84,91 +89,6 @@ pub struct Orders {
     pub events: Vec<Note>,
     /// Alerts to deliver. Each is answered by [`Monitor::finish_delivery`].
     pub deliveries: Vec<(Hook, Note)>,
-}
-
-/// One group at one poll.
-struct Poll<'a> {
-    now: Instant,
-    status: &'a Status,
-    summary: &'a Summary,
-    group: &'a Group,
-    details: &'a GroupStatus,
-    /// Whether the group goes where the primary of a database is.
-    follows_primary: bool,
-    /// See [`Incident::has_failed_in_service`].
-    has_failed_in_service: bool,
-}
-
-impl<'p> Poll<'p> {
-    fn of(
-        status: &'p Status,
-        summary: &'p Summary,
-        group: &'p Group,
-        details: &'p GroupStatus,
-    ) -> Self {
-        let now = status.now;
-        Self {
-            now,
-            status,
-            summary,
-            group,
-            details,
-            follows_primary: false,
-            has_failed_in_service: false,
-        }
-    }
-
-    fn failing_checks(&self) -> impl Iterator<Item = &'p Condition> + use<'p> {
-        self.details.conditions.iter().filter(|condition| condition.name == Name::CheckFailing)
-    }
-
-    /// A check that fails on this host, and is no warning only because an operator keeps the host from serving.
-    /// A check of the service that has failed only since then shows the operator's work.
-    fn excused_failure(&self) -> Option<&'p str> {
-        let only_warns = |condition: &Condition| {
-            let mut checks = self.details.checks.iter();
-            checks.any(|check| {
-                check.effect == EffectKind::Warn && condition.subject.as_ref() == Some(&check.name)
-            })
-        };
-        let mut excused =
-            self.failing_checks().filter(|condition| condition.severity < Severity::Warn);
-        let failure =
-            excused.find(|condition| self.has_failed_in_service || only_warns(condition))?;
-        Some(headline(&failure.text))
-    }
-
-    /// The warnings that are no concern of this host, each with the host that has it.
-    fn distant_warnings(&self) -> impl Iterator<Item = (&'p str, &'p str)> {
-        let notices = self.status.notices.about(Fact::Warns { group: &self.group.name });
-        let of_peers = notices.map(|(host, notice)| (host.as_str(), notice.detail.as_str()));
-        let own = self.excused_failure().map(|what| (self.status.node.as_str(), what));
-        of_peers.filter(|(_, what)| !what.is_empty()).chain(own)
-    }
-
-    fn has_distant_warning(&self) -> bool {
-        self.distant_warnings().next().is_some()
-    }
-
-    fn is_gone(&self, name: &str) -> bool {
-        self.summary.hosts.iter().any(|host| host.name == name && host.state.is_gone())
-    }
-
-    /// Whether the client probe has only just missed its answers, as it also does in each pause.
-    fn may_be_pause(&self) -> bool {
-        let mut lost = self.details.conditions.iter().filter(|c| c.name == Name::AddressUnanswered);
-        lost.any(|loss| self.now < loss.since + 2 * INTERVAL)
-    }
-
-    /// The host that a problem is about.
-    fn host_of<'a>(&'a self, problem: &'a Problem) -> &'a str {
-        problem.host.as_ref().unwrap_or(&self.status.node)
-    }
-
-    /// The warnings and errors that concern the group, the most severe first.
-    fn problems(&self) -> impl Iterator<Item = &Problem> {
-        self.summary.problems.iter().filter(|problem| problem.troubles(&self.group.name))
-    }
 }
 
 impl Monitor {

@@ -10,9 +10,9 @@ use vipd_formats::types::Instant;
 
 use crate::monitoring::status::{Condition, Reported, Standing};
 
-use super::Poll;
 use super::concerns::Concern;
-use super::incident::CALM;
+use super::poll::Poll;
+use super::times::CALM;
 
 /// For how long a concern must be gone. If the other trouble ends meanwhile, the all-clear tells both.
 const WAIT: Duration = Duration::from_secs(20);

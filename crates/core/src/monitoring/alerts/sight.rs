@@ -3,7 +3,7 @@
 use crate::monitoring::status::{AddressAnswer, Name, Role, Status};
 use crate::monitoring::verdict::{Host, HostState};
 
-use super::Poll;
+use super::poll::Poll;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sight {

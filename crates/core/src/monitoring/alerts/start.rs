@@ -7,8 +7,8 @@ use vipd_formats::types::Instant;
 
 use crate::monitoring::status::Cause;
 
-use super::incident::CALM;
-use super::{INTERVAL, Poll};
+use super::poll::Poll;
+use super::times::{CALM, INTERVAL};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Start {

@@ -10,12 +10,12 @@ use crate::monitoring::status::{AddressAnswer, Cause, Name, Note, Severity};
 use crate::monitoring::verdict::{HostState, Problem, State};
 use crate::node::event::drain::DrainPhase;
 
-use super::Poll;
+use super::alert::{Alert, Kind, News};
 use super::concerns::Concern;
-use super::delivery::{Alert, Kind};
-use super::incident::{LONG_OUTAGE, News};
 use super::lasting::Change;
+use super::poll::Poll;
 use super::sight::Sight;
+use super::times::LONG_OUTAGE;
 
 /// How many problems and how many further groups a message names.
 const MAX_PROBLEMS: usize = 3;
