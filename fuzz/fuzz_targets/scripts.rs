@@ -6,7 +6,7 @@ use std::path::Path;
 use libfuzzer_sys::fuzz_target;
 use vipd_formats::config::Script;
 use vipd_linux::process::commands::Request;
-use vipd_linux::process::root::list::List;
+use vipd_linux::process::root::list::{List, Reader};
 use vipd_linux::process::root::scripts::variables;
 
 fuzz_target!(|bytes: &[u8]| {
@@ -24,7 +24,7 @@ fuzz_target!(|bytes: &[u8]| {
     let mut list = List::default();
     list.add_text(Path::new("allowed"), "script root /bin/notify @STATE @PRIORITY");
     let script = Script { user: request.user, recipient: String::new(), argv: request.argv };
-    if list.check_script(&script).is_ok() {
+    if list.check_script(&script, Reader::Anybody).is_ok() {
         assert!(script.user == "root" && script.argv.len() == 3 && script.argv[0] == "/bin/notify");
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "@+".contains(c);
         assert!(script.argv[1..].concat().chars().all(is_plain));

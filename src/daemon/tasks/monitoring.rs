@@ -70,6 +70,9 @@ impl Monitoring {
     ) -> Vec<Note> {
         let mut orders = lock(&self.monitor).look(config, &hooks.all(), status);
         self.save();
+        if let Some(flaws) = orders.flaws {
+            inbox.report(Event::Flaws(flaws)).await;
+        }
         if let Some(notices) = orders.publish {
             inbox.report(Event::Publish(notices)).await;
         }

@@ -142,7 +142,7 @@ pub(crate) enum Contact {
 pub(crate) struct Evidence<'a> {
     pub(crate) contact: Contact,
     pub(crate) standing: Standing,
-    /// The monitor has a condition whose row says that clients would not be served well here.
+    /// The group is among the [`Flaws`](crate::node::event::Flaws) of this host.
     pub(crate) has_flaw: bool,
     /// The proxy should run on every host, and does not run on this one.
     pub(crate) lacks_proxy: bool,

@@ -3,6 +3,7 @@
 
 pub(crate) mod affinity;
 pub mod event;
+mod follow_up;
 pub(crate) mod group;
 pub(crate) mod host;
 pub(crate) mod out;
@@ -17,7 +18,6 @@ use vipd_formats::types::{
     Family, FilePlace, GateId, GroupId, IfIndex, Instant, Mac, Priority, VoterIx,
 };
 use vipd_formats::wire::client_probe::Answer;
-use vipd_formats::wire::peer::fact::Fact;
 use vipd_formats::wire::peer::record::Record;
 use vipd_formats::wire::peer::{Entry, Head, Message, Payload};
 use vipd_formats::wire::vrrp::{MULTICAST_V4, MULTICAST_V6};
@@ -49,7 +49,6 @@ use crate::lease::votes::stored::StoredVote;
 use crate::lease::{LONGEST_ISOLATION, Lease, PlainRole, Verdict};
 use crate::monitoring::hiccups::Hiccups;
 use crate::monitoring::holders::Holders;
-use crate::monitoring::message::Name;
 use crate::monitoring::message::{self, ResetReason};
 use crate::monitoring::notices::Notices;
 use crate::monitoring::report::snapshot::View;
@@ -57,12 +56,11 @@ use crate::monitoring::status::Status;
 use crate::node::affinity::Affinity;
 use crate::node::event::drain::DrainEvent;
 use crate::node::event::fencing::FenceEffect;
-use crate::node::event::notice::Notice;
 use crate::node::event::range::{EVERY_GROUP, GroupRange, range_of, within};
 use crate::node::event::reach::AgentAnswer;
 use crate::node::event::{
-    Action, AllDecisions, BootMemory, Event, Failure, FenceEvent, ProbeEvent, ProxyEvent, Resume,
-    Secrets, Task,
+    Action, AllDecisions, BootMemory, Event, Failure, FenceEvent, Flaws, ProbeEvent, ProxyEvent,
+    Resume, Secrets, Task,
 };
 use crate::node::group::Group;
 use crate::node::host::{Host, presence};
@@ -94,6 +92,7 @@ pub struct Node {
     holders: Holders,
     hiccups: Hiccups,
     notices: Notices,
+    flaws: Flaws,
     pairs: Pairs,
     drains: Drains,
     routing: Routing,
@@ -138,6 +137,7 @@ impl Node {
             holders: Holders::default(),
             hiccups: Hiccups::default(),
             notices: Notices::default(),
+            flaws: Flaws::default(),
             pairs: Pairs::default(),
             drains: Drains::default(),
             routing: Routing::default(),
@@ -255,7 +255,11 @@ impl Node {
             Event::Agent(run, answer) => self.on_agent_answer(now, run, &answer, out),
             Event::Bgp(connection, event) => self.bgp.on_event(now, connection, event, out),
             Event::Decide(order) => self.operator.record(host, now, &order, out),
-            Event::Publish(notices) => self.publish(now, notices, out),
+            Event::Publish(notices) => self.notices.publish(host, now, notices, out),
+            Event::Flaws(flaws) => {
+                self.flaws = flaws;
+                self.count_flaws();
+            }
             Event::Stop => self.lifecycle.stop(host, now, out),
             Event::Shutdown => self.drains.begin_shutdown(now),
             Event::Restart => self.prepare_restart(now, out),
@@ -510,107 +514,6 @@ impl Node {
         if self.pairs.begin_round(&mut self.host, &self.refused, now) { EVERY_GROUP } else { due }
     }
 
-    /// Applies the consequences of an event to the groups that it may have changed.
-    ///
-    /// The order matters in three places. Whatever decides whether a group is fit comes before the
-    /// leases, which ask for that. Fencing and drains come after them, because they act on who holds a
-    /// group now. And the kernel and the network are told last, when nothing changes any more.
-    fn finish_step(&mut self, now: Instant, mut touched: GroupRange, out: &mut Vec<Action>) {
-        if self.operator.apply(&mut self.host, now, out) {
-            self.lifecycle.record_decision(now);
-            self.client_probe.forgive(&self.operator.take_cleaned());
-            touched = EVERY_GROUP;
-        }
-        if self.kernel.refresh_if_outdated(&mut self.host, now, out) {
-            self.client_probe.follow_links(&self.host, now);
-            touched = EVERY_GROUP;
-        }
-        let Self { host, kernel, peer_health, arp, .. } = self;
-        if self.client_probe.update(host, kernel, peer_health, now, arp, out) {
-            self.peer_health.mark_changed();
-            touched = EVERY_GROUP;
-        }
-        let has_news = self.peer_health.has_news();
-        if self.peer_health.inform_groups(&mut self.host, now, &touched, out) {
-            touched = EVERY_GROUP;
-        }
-        if self.peer_health.review_readiness(&mut self.host, now, has_news) {
-            touched = EVERY_GROUP;
-        }
-        if self.host.share_proxies(now, out) {
-            touched = EVERY_GROUP;
-        }
-        self.update_affinity(now, &mut touched, out);
-        self.update_leases(now, &touched, out);
-        // After the leases, which may just have asked for these checks.
-        let results = self.bgp.results(&self.host, now);
-        if !results.is_empty() {
-            for result in &results {
-                self.on_check_result(now, result, out);
-            }
-            touched = EVERY_GROUP;
-            self.update_affinity(now, &mut touched, out);
-            self.update_leases(now, &touched, out);
-        }
-        // A new vote of this node may allow a group to have more addresses.
-        if self.kernel.refresh_if_outdated(&mut self.host, now, out) {
-            self.client_probe.follow_links(&self.host, now);
-            touched = EVERY_GROUP;
-        }
-        self.update_fencing(now, out);
-        if let Some(why) = self.self_fence.update(&self.host, now, &touched) {
-            self.reset_host(now, why, out);
-            touched = EVERY_GROUP;
-        }
-        self.update_drains(now, &mut touched, out);
-        if !self.host.contacts.hears_anybody(now) {
-            let (groups, out) = self.host.groups_and_out(out);
-            groups
-                .range_mut(within(&touched))
-                .for_each(|(_, group)| group.prolong_suspension(now, &out));
-        }
-        moves::probe_gaps(&mut self.host, now, out);
-        self.holders.update(&self.host, &self.fencing, now, &touched, out);
-        self.arp_moves.update(&self.host, &self.holders, now, &touched, &mut self.arp);
-        self.client_probe.follow_holders(
-            (&self.host, &self.holders),
-            now,
-            &touched,
-            &mut self.arp,
-            out,
-        );
-        self.hiccups.update(&mut self.host, now, &touched);
-        let has_new_role = self.attachments.update(&self.host, now, out);
-        let has_new_failure = proxy_failures::save(&mut self.host, now, &touched, out);
-        if self.host.interfaces.take_news() || has_new_role || has_new_failure {
-            self.peer_health.mark_changed();
-        }
-        self.peer_health.schedule(&self.host, now);
-        self.finish_actions(now, &touched, out);
-    }
-
-    /// Tells the kernel and the network what has been decided in this step.
-    fn finish_actions(&mut self, now: Instant, touched: &GroupRange, out: &mut Vec<Action>) {
-        self.kernel.spare_served_addresses(&self.host, out);
-        self.routing.update(&self.host, touched, out);
-        self.kernel.reconcile(&mut self.host, now, touched, out);
-        self.kernel.announce(&mut self.host, &mut self.arp, now, touched, out);
-        self.kernel.lifetimes.renew(&self.host, now, self.lifecycle.is_restarting(), out);
-        if self.pairs.send(&mut self.host, now, touched, out) {
-            self.client_probe.ask_now(now, &mut self.arp, out);
-        }
-        self.bgp.update(&self.host, now, out);
-        presence::probe_peers(&mut self.host, &mut self.arp, now, out);
-        self.arp.tick(now, out);
-        let renew = self.host.lease().map(|lease| lease.terms().renewal_interval());
-        for group in self.host.groups_mut(touched) {
-            group.update_due(renew);
-        }
-        self.save_memory(out);
-        self.lifecycle.finish_restart(&self.host, now, self.kernel.lifetimes.is_waiting(), out);
-        self.finish_stop(now, out);
-    }
-
     /// Takes an event of the client probe's socket. Returns whether a group may have changed.
     fn on_probe_event(&mut self, now: Instant, event: ProbeEvent, out: &mut Vec<Action>) -> bool {
         let Self { host, kernel, arp, client_probe, .. } = self;
@@ -723,6 +626,7 @@ impl Node {
         presence::forget_foreign_routers(host);
         self.holders.renumber(host, &old);
         host.contacts.reload(now, &old, &Arc::clone(host.config()));
+        self.count_flaws();
     }
 
     /// Returns the groups that may have changed.
@@ -817,19 +721,14 @@ impl Node {
         }
     }
 
-    /// Passes on what the monitor has found. The flaws among that also count against this host.
-    fn publish(&mut self, now: Instant, notices: Vec<Notice>, out: &mut Vec<Action>) {
-        let no_route = Fact::Fault { condition: Name::NoDefaultRoute.as_str() };
-        let lacks_route = notices.iter().any(|notice| notice.is_about(no_route));
+    fn count_flaws(&mut self) {
         for group in self.host.groups_mut(&EVERY_GROUP) {
-            let flawed = Fact::Flawed { group: &group.config.name };
-            let has_flaw = notices.iter().any(|notice| notice.is_about(flawed));
+            let has_flaw = self.flaws.groups.contains(&group.config.name);
             if std::mem::replace(&mut group.fitness.has_flaw, has_flaw) != has_flaw {
                 self.peer_health.mark_changed();
             }
-            group.fitness.lacks_route = lacks_route;
+            group.fitness.lacks_route = self.flaws.lacks_route;
         }
-        self.notices.publish(&self.host, now, notices, out);
     }
 
     fn on_drain_event(&mut self, now: Instant, event: DrainEvent, out: &mut Vec<Action>) {

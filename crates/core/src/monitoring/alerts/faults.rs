@@ -8,6 +8,7 @@ use crate::monitoring::message::Monitoring;
 use crate::monitoring::message::headline;
 use crate::monitoring::message::row::Sharing;
 use crate::monitoring::status::{BuildStatus, Condition, Name, Role, Severity, Status};
+use crate::node::event::Flaws;
 use crate::node::event::notice::{Notice, PeerNotices};
 
 /// The faults of this host, for the others.
@@ -32,11 +33,6 @@ pub(super) fn notices(status: &Status) -> Vec<Notice> {
         }
     }
 
-    for group in &status.groups {
-        let flaw = status.flaw(group, &status.node);
-        all.extend(flaw.map(|_| Notice::new(Fact::Flawed { group: &group.name }, Instant::BOOT)));
-    }
-
     // Only a backup can compare the addresses, because it sends no adverts itself.
     for group in status.groups.iter().filter(|group| group.role != Role::Active) {
         let own = group
@@ -49,6 +45,17 @@ pub(super) fn notices(status: &Status) -> Vec<Notice> {
         );
     }
     all
+}
+
+/// Those that count for the rank and the readiness of this host.
+pub(super) fn flaws(status: &Status) -> Flaws {
+    let flawed = status.groups.iter().filter(|group| status.flaw(group, &status.node).is_some());
+    let mut own = status.conditions.iter().filter(|condition| condition.about.is_none());
+
+    Flaws {
+        groups: flawed.map(|group| group.name.clone()).collect(),
+        lacks_route: own.any(|condition| condition.name == Name::NoDefaultRoute),
+    }
 }
 
 pub(super) fn add_those_of_peers(status: &mut Status) {

@@ -2,7 +2,7 @@
 //!
 //! Each host has a monitor, which decides by itself what is worth an alert. The monitors only tell each
 //! other what they have delivered, so that the others can drop their copies. No host relies on another
-//! one to send.
+//! one to send. Only the [`Flaws`] go back to the node: with one, a backup is chosen last.
 //!
 //! Each file uses only those above it:
 //!
@@ -48,6 +48,7 @@ use vipd_formats::wire::peer::fact::Fact;
 use crate::monitoring::message::row::About;
 use crate::monitoring::status::{Name, Note, Severity, Status};
 use crate::monitoring::verdict::Summary;
+use crate::node::event::Flaws;
 use crate::node::event::notice::Notice;
 
 use alert::Alert;
@@ -75,6 +76,8 @@ pub struct Monitor {
     routes: DefaultRoutes,
     #[serde(skip)]
     published: Vec<Notice>,
+    #[serde(skip)]
+    flaws: Flaws,
     /// Whether only a device can prove that a lost node is off, and no watchdog.
     #[serde(skip)]
     needs_devices: bool,
@@ -83,6 +86,8 @@ pub struct Monitor {
 /// What is to be done after a poll, in this order.
 #[derive(Debug, Default)]
 pub struct Orders {
+    /// The flaws of this host, if they have changed.
+    pub flaws: Option<Flaws>,
     /// The notices of this host, if they have changed.
     pub publish: Option<Vec<Notice>>,
     /// Events for the journal and the history.
@@ -120,6 +125,12 @@ impl Monitor {
         let Some(summary) = Summary::new(status, Timestamp::UNIX_EPOCH, None) else {
             return orders;
         };
+
+        let flaws = faults::flaws(status);
+        if flaws != self.flaws {
+            self.flaws.clone_from(&flaws);
+            orders.flaws = Some(flaws);
+        }
 
         // When an alert arrives, it is no longer true that alerts do not.
         let for_alerts = without_undelivered(status);

@@ -60,8 +60,8 @@ impl Readiness {
 }
 
 impl Status {
-    /// Whether a node could take a group over now. This adds what the monitors have found to the node's own
-    /// answer, which may not have it yet.
+    /// Whether a node could take a group over now. That is its own answer, but a flaw shows at once, and in
+    /// its own words.
     pub fn readiness(&self, group: &GroupStatus, node: &CandidateStatus) -> Readiness {
         if let Some(flaw) = self.flaw(group, &node.node) {
             return Readiness::no(flaw.text.clone());

@@ -129,6 +129,8 @@ pub enum Event<'a> {
     LoanSaved(bool),
     /// All that the monitor of this host tells the others from now on.
     Publish(Vec<Notice>),
+    /// What counts against this host from now on, beyond what the core knows by itself.
+    Flaws(Flaws),
     /// Release everything cleanly, then [`Action::Exit`].
     Stop,
     /// Leave everything as it is for the next run of this daemon, then [`Action::Exit`].
@@ -175,6 +177,7 @@ impl Event<'_> {
             Self::Routing(event) => Event::Routing(event.clone()),
             Self::Fence(event) => Event::Fence(event.clone()),
             Self::LoanSaved(kept) => Event::LoanSaved(*kept),
+            Self::Flaws(flaws) => Event::Flaws(flaws.clone()),
             Self::Publish(notices) => Event::Publish(notices.clone()),
             Self::Stop => Event::Stop,
             Self::Restart => Event::Restart,
@@ -915,6 +918,15 @@ pub enum UnitJob {
     RestartInHook,
     /// Without a job, the main process has ended as it does for a command of its own, such as `pg_ctl stop`.
     CleanExit,
+}
+
+/// What the daemon has found on this host, such as a full disk or a file with which it would not start again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Flaws {
+    /// The groups that it would not serve well.
+    pub groups: BTreeSet<String>,
+    /// Whether it lacks a default route that another host has.
+    pub lacks_route: bool,
 }
 
 /// A setting of a proxy that will cause trouble later.

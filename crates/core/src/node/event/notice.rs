@@ -23,10 +23,6 @@ impl Notice {
     pub(crate) fn named(fact: &str, since: Instant) -> Self {
         Self { subject: name_hash(fact), since, detail: String::new() }
     }
-
-    pub(crate) fn is_about(&self, fact: Fact<'_>) -> bool {
-        self.subject == fact.id()
-    }
 }
 
 /// The current notices of the other hosts, each with the name of its host.

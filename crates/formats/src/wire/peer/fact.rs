@@ -56,8 +56,6 @@ pub enum Fact<'a> {
     Fault { condition: &'a str },
     /// That condition concerns this group. Without any such fact, it concerns all.
     FaultOfGroup { condition: &'a str, group: &'a str },
-    /// It has a condition that keeps it from serving the group well.
-    Flawed { group: &'a str },
     /// The holder advertises other addresses than it has in its file.
     OtherAddresses { group: &'a str },
     /// It has a default route.
@@ -124,7 +122,6 @@ impl fmt::Display for Fact<'_> {
             Self::OwnPorts { group } => write!(f, "ports {group}"),
             Self::FloatingPort { group } => write!(f, "floating port {group}"),
             Self::FaultOfGroup { condition, group } => write!(f, "fault {condition} {group}"),
-            Self::Flawed { group } => write!(f, "flawed {group}"),
             Self::Fault { condition } => f.write_str(condition),
             Self::OtherAddresses { group } => write!(f, "address-list-differs {group}"),
             Self::DefaultRoute(Family::V4) => f.write_str("default route 4"),

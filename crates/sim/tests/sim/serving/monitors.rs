@@ -143,6 +143,9 @@ impl Story {
         running.monitor.set_default_routes(&config, status.now, &routes);
         let orders = running.monitor.look(&config, &config.hooks, &status);
         self.world.hosts[host].notes.extend(orders.events);
+        if let Some(flaws) = orders.flaws {
+            self.world.step(host, Event::Flaws(flaws));
+        }
         if let Some(notices) = orders.publish {
             self.world.step(host, Event::Publish(notices));
         }
