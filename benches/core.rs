@@ -4,7 +4,7 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use criterion::{Criterion, criterion_group, criterion_main};
-use vipd_core::node::event::Event;
+use vipd_data::event::Event;
 use vipd_sim::rig::{ETH0, HIGHER, INTERVAL, Packet, Rig};
 
 fn core(c: &mut Criterion) {

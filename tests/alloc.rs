@@ -9,8 +9,8 @@ use std::cell::Cell;
 use std::hint::black_box;
 use std::time::Duration;
 
-use vipd_core::monitoring::status::Role;
-use vipd_core::node::event::{Action, Event};
+use vipd_data::event::{Action, Event};
+use vipd_data::status::Role;
 use vipd_formats::types::{Centis, Priority, Version, VrId};
 use vipd_formats::wire::vrrp::{self, Expect, Flavour, Meta, Template};
 use vipd_sim::rig::{ETH0, HIGHER, INTERVAL, Packet, Rig, VIP, ip};

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::CommandFactory as _;
-use vipd_core::monitoring::message::Name;
+use vipd_data::message::Name;
 
 const CONDITIONS: &str = "docs/reference/conditions.md";
 const REFERENCE: &str = "docs/reference/reference.md";
@@ -143,7 +143,7 @@ fn every_condition_and_note_has_a_heading() {
 #[test]
 fn every_counter_is_explained() {
     let reference = read(REFERENCE);
-    let election = code(&read("crates/core/src/vrrp/election.rs"));
+    let election = code(&read("crates/core/src/parts/vrrp/election.rs"));
     let at = election.find("fn named(").expect("the counters' names");
     let open = at + election[at..].find('{').expect("a body");
     let parse = vipd_formats::wire::vrrp::ParseError::ALL_NAMES;
@@ -222,7 +222,15 @@ fn every_page_and_heading_that_a_message_names_exists() {
         .into_iter()
         .map(|path| (path.file_stem().unwrap().to_string_lossy().into_owned(), read(path)))
         .collect();
-    let programs = ["src", "crates/formats", "crates/core", "crates/linux", "crates/import"];
+    let programs = [
+        "src",
+        "crates/formats",
+        "crates/data",
+        "crates/core",
+        "crates/operations",
+        "crates/linux",
+        "crates/import",
+    ];
     let programs = programs.iter().flat_map(|dir| files(dir, ".rs")).map(|path| code(&read(path)));
     let others = ["conf", "packaging/attach", "systemd"].iter().flat_map(|dir| files(dir, ""));
 

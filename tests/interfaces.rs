@@ -14,7 +14,7 @@ mod routes;
 mod schemas;
 
 use vipd::api::manual;
-use vipd_core::monitoring::message::Name;
+use vipd_data::message::Name;
 
 #[test]
 fn released_names_of_conditions_and_events_remain() {

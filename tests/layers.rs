@@ -2,12 +2,12 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Pure code gets all its inputs as arguments. It must not name a clock, a thread, a socket or a
-/// file.
+/// Pure code gets all its inputs as arguments. Its crates have no dependency that could break that, so this is
+/// what remains: the clocks, threads, sockets and files of the standard library and of `jiff`.
 const IMPURE: &[&str] = &[
     "::now()",
     "SystemTime",
@@ -22,64 +22,26 @@ const IMPURE: &[&str] = &[
     "RwLock",
     "UdpSocket",
     "TcpStream",
-    "tokio",
-    "nix::",
-    "libc::",
-    "rustix",
-    "socket2",
-    "netlink_",
-    "tracing",
-    "zbus",
     "Zoned",
     "HashMap",
     "HashSet",
     "println!",
-    "rand::",
 ];
 
 const CORE: &str = "crates/core/src";
 const LINUX: &str = "crates/linux/src";
-const PURE: [&str; 3] = ["crates/formats/src", CORE, "crates/import/src"];
+const ALERTS: &str = "crates/operations/src/alerts";
+const PURE: [&str; 5] =
+    ["crates/formats/src", "crates/data/src", CORE, "crates/operations/src", "crates/import/src"];
 
-/// The parts of a folder, inner to outer. Each may use only those before it, so that no imports go
-/// in a circle. The files of one part may use each other, and so may parts that `+` joins. A file
-/// belongs to the part with the longest name that fits.
+/// The top-level parts of a crate, inner to outer. Each may use only those before it. Cargo does the same for
+/// the crates themselves.
 const LAYERS: &[(&str, &str)] = &[
     ("crates/formats/src", "types backoff reported wire config"),
-    ("crates/formats/src/wire", "peer bgp"),
-    ("crates/formats/src/config", "sections walk rules"),
-    (
-        CORE,
-        concat!(
-            // Rules that need nothing else, and the data that all parts exchange.
-            "health lease/votes node/event+monitoring/status+monitoring/message commands/finding ",
-            // The lease and the components of a group. They know neither the group nor the host.
-            "lease addresses health/client_probe/question node/out node/group/lifecycle ",
-            "commands/limits vrrp pair proxy connections drain/departure ",
-            // Their owners.
-            "node/group node/host+addresses/interfaces ",
-            // The components that work on all groups.
-            "addresses/kernel addresses/routes vrrp/receive node/affinity lease/groups node/stop ",
-            "fencing commands pair/channel health/peers monitoring connections/stale_sessions ",
-            "health/client_probe drain addresses/move_watch addresses/cloud addresses/bgp ",
-            // The node, and what runs beside it.
-            "monitoring/report node commands/requests commands/rollout lease/audit ",
-            "monitoring/verdict monitoring/hook monitoring/alerts",
-        ),
-    ),
-    ("crates/import/src", "keepalived pacemaker"),
+    (CORE, "parts group host controllers report node"),
     (LINUX, "system state net client process hook proxy check fence attach bgp container gate"),
-    ("crates/linux/src/net", "netlink port sockdiag"),
     ("src", "cli api setup preflight daemon ctl bin"),
-    ("src/api", "view web"),
-    ("src/ctl", "status doctor init migrate report"),
-    ("src/daemon", "kernel mailbox state realtime tasks rollout service witness"),
 ];
-
-/// The parts of the core that the API and the access to Linux may use. A probe needs
-/// `health/progress` to know during its run what the kernel's figures mean.
-const PLAIN_DATA: &str = "node/event lease/votes lease/audit monitoring/status monitoring/message \
-    monitoring/verdict commands/finding commands/requests commands/rollout health/progress";
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -116,7 +78,7 @@ fn lines(file: &Path) -> Vec<(usize, String)> {
         .collect()
 }
 
-/// All paths in some code that begin in its crate or in the core. Groups, as in `{a, b}`, are
+/// All paths in some code that begin in its crate. Groups, as in `{a, b}`, are
 /// expanded.
 fn paths(code: &str) -> Vec<String> {
     let is_name = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
@@ -137,9 +99,7 @@ fn paths(code: &str) -> Vec<String> {
         }
         word.clear();
     }
-    all.retain(|path| {
-        ["crate::", "super::", "vipd_core::"].iter().any(|root| path.starts_with(root))
-    });
+    all.retain(|path| ["crate::", "super::"].iter().any(|root| path.starts_with(root)));
     all
 }
 
@@ -156,7 +116,6 @@ fn imports(file: &Path) -> BTreeSet<PathBuf> {
                 "crate" => {
                     place = file.ancestors().find(|dir| dir.ends_with("src")).unwrap().into();
                 }
-                "vipd_core" => place = CORE.into(),
                 "super" => drop(place.pop()),
                 _ => place.push(name),
             }
@@ -166,13 +125,10 @@ fn imports(file: &Path) -> BTreeSet<PathBuf> {
     paths(&code.join("\n")).into_iter().map(resolve).collect()
 }
 
-/// The position in `order` of the part of `folder` that contains `path`.
-fn place(folder: &str, order: &str, path: &Path) -> Option<usize> {
-    let module = path.strip_prefix(folder).ok()?.with_extension("");
-    let layers = order.split(' ').enumerate();
-    let parts = layers.flat_map(|(place, layer)| layer.split('+').map(move |part| (place, part)));
-    let fitting = parts.filter(|(_, part)| module.starts_with(part));
-    fitting.max_by_key(|(_, part)| part.len()).map(|(place, _)| place)
+/// The file or the folder directly inside `folder` that contains `path`.
+fn part(folder: &Path, path: &Path) -> Option<String> {
+    let first = path.strip_prefix(folder).ok()?.iter().next()?;
+    Some(first.to_str()?.trim_end_matches(".rs").to_owned())
 }
 
 #[test]
@@ -189,32 +145,51 @@ fn imported_paths_are_found() {
 #[test]
 fn each_layer_uses_only_those_before_it() {
     let mut wrong = Vec::new();
-    for file in all_sources() {
-        for used in imports(&file) {
-            for (folder, order) in LAYERS {
-                let place = |path| place(folder, order, path);
-                if place(&file).is_some_and(|own| place(&used) > Some(own)) {
-                    wrong.push(format!("{} uses {}", file.display(), used.display()));
-                }
-            }
+    for (folder, order) in LAYERS {
+        let place = |path: &Path| {
+            let name = part(Path::new(folder), path)?;
+            order.split(' ').position(|layer| layer == name)
+        };
+
+        for file in sources(folder) {
+            let Some(own) = place(&file) else {
+                assert_eq!(file.parent(), Some(Path::new(folder)), "add its folder to LAYERS");
+                continue;
+            };
+            let upwards = imports(&file).into_iter().filter(|used| place(used) > Some(own));
+            wrong.extend(upwards.map(|used| format!("{} uses {}", file.display(), used.display())));
         }
     }
     assert!(wrong.is_empty(), "against the order in LAYERS:\n{}", wrong.join("\n"));
 }
 
-/// Otherwise two folders could use each other unnoticed.
+/// The files of one subject may use each other, except for those of the alerts.
 #[test]
-fn every_folder_beside_another_one_has_its_place_in_the_order() {
-    let folders: BTreeSet<_> =
-        all_sources().iter().map(|f| f.parent().unwrap().to_owned()).collect();
-    for folder in folders.iter().filter(|folder| !folder.ends_with("src")) {
-        let parent = folder.parent().unwrap();
-        let is_alone = folders.iter().filter(|other| other.parent() == Some(parent)).count() == 1;
-        let ordered = if parent.starts_with(CORE) { Path::new(CORE) } else { parent };
-        let is_listed = LAYERS.iter().any(|(name, order)| {
-            Path::new(name) == ordered && place(name, order, folder).is_some()
-        });
-        assert!(is_alone || is_listed, "add {} to LAYERS", folder.display());
+fn no_folders_use_each_other_in_a_circle() {
+    let files: Vec<_> = all_sources().into_iter().map(|file| (imports(&file), file)).collect();
+    let folders: BTreeSet<_> = files.iter().map(|(_, file)| file.parent().unwrap()).collect();
+
+    // Events and the status contain each other.
+    for folder in folders.iter().filter(|folder| !folder.ends_with("crates/data/src")) {
+        let counts = |name: &String| {
+            let is_alert = *folder == Path::new(ALERTS) && name != "mod";
+            is_alert || folders.contains(&*folder.join(name))
+        };
+        let mut uses: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for (used, file) in &files {
+            let Some(own) = part(folder, file).filter(counts) else { continue };
+            let others =
+                used.iter().filter_map(|path| part(folder, path)).filter(|name| *name != own);
+            uses.entry(own.clone()).or_default().extend(others);
+        }
+
+        while let Some(lowest) =
+            uses.iter().find(|(_, used)| used.iter().all(|name| !uses.contains_key(name)))
+        {
+            let lowest = lowest.0.clone();
+            uses.remove(&lowest);
+        }
+        assert!(uses.is_empty(), "a circle in {}: {uses:#?}", folder.display());
     }
 }
 
@@ -239,23 +214,11 @@ fn pure_modules_stay_pure() {
 /// The daemon alone connects the core with the real world.
 #[test]
 fn only_the_daemon_runs_the_core() {
-    for file in [sources("src"), sources(LINUX)].concat() {
-        if file.starts_with("src/daemon") {
-            continue;
-        }
-        let creates_node = lines(&file).iter().any(|(_, line)| line.contains("Node::new("));
-        assert!(!creates_node, "{}", file.display());
+    for file in sources("src").into_iter().filter(|file| !file.starts_with("src/daemon")) {
+        let examines_files = file.starts_with("src/ctl") || file.starts_with("src/preflight");
+        let forbidden = if examines_files { "Node::new(" } else { "vipd_core" };
 
-        if file.starts_with("src/ctl") || file.starts_with("src/preflight") {
-            continue;
-        }
-        for used in imports(&file).iter().filter(|used| used.starts_with(CORE)) {
-            assert!(
-                place(CORE, PLAIN_DATA, used).is_some(),
-                "{} uses {}",
-                file.display(),
-                used.display()
-            );
-        }
+        let is_used = lines(&file).iter().any(|(_, line)| line.contains(forbidden));
+        assert!(!is_used, "{} uses {forbidden}", file.display());
     }
 }

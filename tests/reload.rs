@@ -9,17 +9,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use vipd_core::commands::requests::reloading::check_reload;
-use vipd_core::lease::audit::{Entry, Tracer};
-use vipd_core::lease::votes::stored::OpenGate;
-use vipd_core::monitoring::message::Name;
-use vipd_core::monitoring::status::{AddressStatus, Role, Status};
-use vipd_core::node::event::decisions::{About, Decisions};
-use vipd_core::node::event::{Event, FenceEvent, Resume};
+use vipd_core::node::tracer::Tracer;
+use vipd_data::event::decisions::{About, Decisions};
+use vipd_data::event::{Event, FenceEvent, Resume};
+use vipd_data::message::Name;
+use vipd_data::status::{AddressStatus, Role, Status};
+use vipd_data::votes::stored::OpenGate;
+use vipd_data::votes::trace::Entry;
 use vipd_formats::config::Config;
 use vipd_formats::types::{GateId, Instant, VoterIx};
 use vipd_formats::wire::peer::{self, Message, Payload};
 use vipd_linux::system::clock;
+use vipd_operations::requests::reloading::check_reload;
 use vipd_sim::rig::{ETH0, Effect, OWN, Packet, Rig, ms, parse};
 use vipd_sim::{order, reload};
 

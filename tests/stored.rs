@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use vipd::daemon::state::state_dir::{NODE, StateDir, WITNESS};
-use vipd_core::monitoring::status::Condition;
+use vipd_data::status::Condition;
 
 fn recorded() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored")

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use vipd_core::monitoring::status::{PeerKind, PeerStatus, Status};
+use vipd_data::status::{PeerKind, PeerStatus, Status};
 use vipd_linux::state::secret;
 
 use crate::fake::Daemon;
@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::process::Command;
 use tokio::time::timeout;
 use vipd::api::{ReloadError, ReloadReport, Unavailable};
-use vipd_core::monitoring::verdict::Summary;
+use vipd_operations::verdict::Summary;
 
 const LIMIT: Duration = Duration::from_secs(10);
 

@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use libfuzzer_sys::fuzz_target;
-use vipd_core::lease::Setup;
-use vipd_core::node::event::{Action, Event, Failure, ProxyEvent, Secrets, Task};
+use vipd_core::parts::lease::Setup;
+use vipd_data::event::{Action, Event, Failure, ProxyEvent, Secrets, Task};
 use vipd_formats::config::{self, Config};
 use vipd_formats::types::{GroupId, Incarnation, Instant, VoterIx};
 use vipd_formats::wire::peer::codec;

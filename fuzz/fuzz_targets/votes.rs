@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use libfuzzer_sys::fuzz_target;
 use sha2::{Digest as _, Sha256};
-use vipd_core::lease::votes::list::AddressList;
+use vipd_data::votes::list::AddressList;
 use vipd_linux::state::vote_store::{Origin, read};
 
 const ORIGIN: Origin = Origin { boot: 0, voters: 0 };

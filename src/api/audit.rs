@@ -6,10 +6,11 @@ use std::fmt::Write as _;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
-use vipd_core::lease::audit::{self, Audit, Broken, Entry, Line, Noted, Period};
-use vipd_core::monitoring::status::GroupStatus;
+use vipd_data::status::GroupStatus;
+use vipd_data::votes::trace::{Entry, Line, Period};
+use vipd_operations::audit::{self, Audit, Broken, Noted};
 
-use vipd_core::monitoring::verdict::FORMAT;
+use vipd_operations::verdict::FORMAT;
 
 /// The text shows so many of the latest leases and violations.
 const SHOWN: usize = 15;

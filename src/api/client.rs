@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
-use vipd_core::monitoring::status::Status;
+use vipd_data::status::Status;
 use vipd_formats::config::edit::Edit;
 use vipd_formats::types::Instant;
 use vipd_linux::state::events::{EventQuery, Page, Record};

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use vipd_core::commands::requests::moving::check_move;
 use vipd_linux::system::clock;
+use vipd_operations::requests::moving::check_move;
 
 use super::client::{Client, ClientError};
 use super::view;

@@ -70,7 +70,6 @@ mod tests {
         let text = section("no-majority").expect("a section");
         assert!(text.starts_with("no-majority\n\nERROR. "), "{text}");
         assert!(!text.contains("**") && !text.contains("](") && !text.contains("\n#"), "{text}");
-        assert_eq!(section("not ready yet").unwrap(), section("not-ready").unwrap());
         assert!(section("NO ANSWER").is_some());
         assert_eq!((section("nonsense"), section(""), section("The lease")), (None, None, None));
     }

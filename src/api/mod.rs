@@ -17,7 +17,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use vipd_core::monitoring::status::{HookCall, Status};
+use vipd_data::status::{HookCall, Status};
 use vipd_formats::config::edit::Edit;
 use vipd_formats::types::Instant;
 use vipd_linux::state::events::{EventLog, Record};
@@ -144,13 +144,13 @@ fn only_nodes<T>() -> Result<T, ReloadError> {
 }
 
 pub use connections::Connections;
-pub use vipd_core::commands::requests::decisions::{DecisionReport, DecisionRequest};
-pub use vipd_core::commands::requests::drain::Departure;
-pub use vipd_core::commands::requests::errors::{ReloadError, Unavailable};
-pub use vipd_core::commands::requests::fencing::FenceOrder;
-pub use vipd_core::commands::requests::moving::MoveReport;
-pub use vipd_core::commands::rollout::history::EarlierFile;
-pub use vipd_core::commands::rollout::report::{ApplyReport, ApplyRequest, FileOfHost, Invitation};
+pub use vipd_operations::requests::decisions::{DecisionReport, DecisionRequest};
+pub use vipd_operations::requests::drain::Departure;
+pub use vipd_operations::requests::errors::{ReloadError, Unavailable};
+pub use vipd_operations::requests::fencing::FenceOrder;
+pub use vipd_operations::requests::moving::MoveReport;
+pub use vipd_operations::rollout::history::EarlierFile;
+pub use vipd_operations::rollout::report::{ApplyReport, ApplyRequest, FileOfHost, Invitation};
 
 /// The answer to the news that the host shuts down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -209,12 +209,12 @@ pub struct Health {
 #[cfg(test)]
 pub(crate) fn condition(
     name: &str,
-    severity: vipd_core::monitoring::status::Severity,
+    severity: vipd_data::status::Severity,
     about: &str,
-) -> vipd_core::monitoring::status::Condition {
+) -> vipd_data::status::Condition {
     let (text, since) = (format!("text of {name} {about}"), Instant::BOOT);
     let about = (!about.is_empty()).then(|| about.to_owned());
-    vipd_core::monitoring::status::Condition {
+    vipd_data::status::Condition {
         name: name.into(),
         severity,
         text,

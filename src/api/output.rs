@@ -6,17 +6,17 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-pub use vipd_core::commands::finding::{Finding, Step, Verdict};
-use vipd_core::monitoring::status::moves::Move;
-use vipd_core::monitoring::status::{Cause, GroupStatus, HookCall, HookStatus, Status};
-use vipd_core::node::event::drain::DrainStatus;
+use vipd_data::event::drain::DrainStatus;
+pub use vipd_data::finding::{Finding, Step, Verdict};
+use vipd_data::status::moves::Move;
+use vipd_data::status::{Cause, GroupStatus, HookCall, HookStatus, Status};
 use vipd_linux::state::events::Record;
 
 use super::{
     ApplyReport, DecisionReport, EarlierFile, FileOfHost, HookReport, Invitation, MoveReport,
     ReloadReport,
 };
-use vipd_core::monitoring::verdict::{FORMAT, Level, Now};
+use vipd_operations::verdict::{FORMAT, Level, Now};
 
 /// The output of each command with `--json`.
 #[cfg(feature = "schema")]
@@ -24,7 +24,7 @@ use vipd_core::monitoring::verdict::{FORMAT, Level, Now};
 #[serde(rename_all = "kebab-case")]
 pub struct Outputs {
     /// `vipctl status`. With `--watch`: one line for each snapshot.
-    pub status: vipd_core::monitoring::verdict::Summary,
+    pub status: vipd_operations::verdict::Summary,
     /// `vipctl explain GROUP`.
     pub explain: Explanation,
     /// `vipctl events` and `vipctl fence history`: one line for each event.

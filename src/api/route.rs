@@ -13,10 +13,10 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use serde::Serialize;
 use tokio::sync::{Semaphore, watch};
-use vipd_core::commands::requests::decisions::decision_order;
-use vipd_core::node::event::decisions::Topic;
+use vipd_data::event::decisions::Topic;
 use vipd_formats::config::edit::Edit;
 use vipd_linux::state::events::{CAPACITY, EventQuery};
+use vipd_operations::requests::decisions::decision_order;
 
 use super::access::Caller;
 use super::query::{

@@ -4,9 +4,9 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use vipd_core::commands::rollout::report::{ApplyReport, FileState};
 use vipd_formats::config::{self, Config};
 use vipd_linux::process::program;
+use vipd_operations::rollout::report::{ApplyReport, FileState};
 
 use crate::api::client::{Client, ClientError};
 use crate::api::output::{Apply, Finding, Findings, Verdict};

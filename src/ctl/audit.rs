@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use vipd_core::monitoring::status::PeerKind;
+use vipd_data::status::PeerKind;
 use vipd_linux::state::lease_trace;
 use vipd_linux::system::file;
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use vipd_core::commands::finding::Verdict;
+use vipd_data::finding::Verdict;
 use vipd_formats::config::{self, Diagnostic, Member, Severity, redact};
 use vipd_linux::fence::times::Times;
 use vipd_linux::net::vrf;

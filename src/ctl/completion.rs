@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Arg, Command, CommandFactory as _, Parser as _};
 use clap_complete::CompletionCandidate;
 use clap_complete::engine::ArgValueCandidates;
-use vipd_core::monitoring::status::{GroupStatus, Status};
+use vipd_data::status::{GroupStatus, Status};
 
 use crate::api::client::Client;
 use crate::cli::Vipctl;

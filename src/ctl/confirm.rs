@@ -4,8 +4,8 @@ use std::io::{self, Write as _};
 use std::pin::pin;
 use std::time::Duration;
 
-use vipd_core::commands::requests::fencing::{FenceOrder, check_fence};
-use vipd_core::monitoring::status::Status;
+use vipd_data::status::Status;
+use vipd_operations::requests::fencing::{FenceOrder, check_fence};
 
 use crate::api::client::{Client, STATUS_LIMIT};
 use crate::cli::{Common, exit};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use vipd_core::commands::requests::decisions::{DecisionRequest, groups_left_unserved};
-use vipd_core::monitoring::status::Status;
-use vipd_core::node::event::decisions::{About, Topic};
+use vipd_data::event::decisions::{About, Topic};
+use vipd_data::status::Status;
+use vipd_operations::requests::decisions::{DecisionRequest, groups_left_unserved};
 
 use crate::api::client::Client;
 use crate::api::output::Decision;

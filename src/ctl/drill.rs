@@ -4,10 +4,10 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use vipd_core::commands::requests::moving::check_drill;
-use vipd_core::monitoring::status::Status;
+use vipd_data::status::Status;
 use vipd_formats::types::Instant;
 use vipd_linux::system::clock;
+use vipd_operations::requests::moving::check_drill;
 
 use crate::api::client::Client;
 use crate::api::output::Drill;

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use jiff::Timestamp;
-use vipd_core::commands::rollout::file::hash;
 use vipd_formats::config::times;
 use vipd_formats::wire::peer::name_hash;
 use vipd_linux::process::foreground;
 use vipd_linux::state::durable;
+use vipd_operations::rollout::file::hash;
 
 use crate::api::client::Client;
 use crate::cli::tools::EditArgs;

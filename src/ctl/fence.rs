@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use vipd_core::monitoring::message::Name;
+use vipd_data::message::Name;
 use vipd_linux::state::events::{CAPACITY, EventQuery, Record};
 
 use crate::api::client::Client;

@@ -1,7 +1,7 @@
 //! `vipctl config` and `vipctl reload`: the files that the hosts have.
 
 use jiff::Timestamp;
-use vipd_core::commands::rollout::report::FileState;
+use vipd_operations::rollout::report::FileState;
 
 use crate::api::client::{Client, ClientError};
 use crate::api::output::{Files, Reload};

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write as _};
 
-use vipd_core::monitoring::status::{GroupStatus, Ready, Status};
+use vipd_data::status::{GroupStatus, Ready, Status};
 
 /// Warns of what keeps some clients of the current holders from being served.
 pub(super) fn warn_of_holders(status: &Status) {

@@ -3,8 +3,8 @@
 use std::io::{self, Write as _};
 use std::time::Duration;
 
-use vipd_core::monitoring::status::{GroupStatus, Status};
-use vipd_core::node::event::drain::{DrainPhase, DrainStatus};
+use vipd_data::event::drain::{DrainPhase, DrainStatus};
+use vipd_data::status::{GroupStatus, Status};
 use vipd_linux::system::clock;
 
 use crate::api::client::Client;

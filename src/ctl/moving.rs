@@ -4,7 +4,7 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use vipd_core::monitoring::message::duration::format_duration;
+use vipd_data::message::duration::format_duration;
 use vipd_formats::wire::peer::health::ProxyState;
 use vipd_linux::system::clock;
 
@@ -13,7 +13,7 @@ use crate::api::output::Handover;
 use crate::api::{draining, view};
 use crate::cli::{Common, exit};
 use crate::ctl::polling::poll_until;
-use vipd_core::monitoring::status::GroupStatus;
+use vipd_data::status::GroupStatus;
 
 use super::failure::Failure;
 use super::flaws;

@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use tokio::signal::unix::{SignalKind, signal};
-use vipd_core::commands::finding::Verdict;
-use vipd_core::commands::rollout::file;
-use vipd_core::commands::rollout::report::{ApplyReport, FileState};
+use vipd_data::finding::Verdict;
 use vipd_formats::config;
 use vipd_formats::config::edit::Edit;
 use vipd_formats::wire::text::without_mark;
@@ -21,6 +19,8 @@ use vipd_linux::process::root::list::OWN_FILE;
 use vipd_linux::state::private;
 use vipd_linux::state::secret::{self, SecretError};
 use vipd_linux::system::image;
+use vipd_operations::rollout::file;
+use vipd_operations::rollout::report::{ApplyReport, FileState};
 use zeroize::Zeroizing;
 
 use crate::api::client::Client;

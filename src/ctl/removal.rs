@@ -3,10 +3,10 @@
 
 use std::io::{self, Write as _};
 
-use vipd_core::commands::requests::decisions::DecisionRequest;
-use vipd_core::monitoring::status::{GroupStatus, Status};
-use vipd_core::node::event::decisions::Topic;
-use vipd_core::node::event::drain::DrainStatus;
+use vipd_data::event::decisions::Topic;
+use vipd_data::event::drain::DrainStatus;
+use vipd_data::status::{GroupStatus, Status};
+use vipd_operations::requests::decisions::DecisionRequest;
 
 use crate::api::client::Client;
 use crate::cli::Common;

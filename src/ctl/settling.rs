@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use vipd_core::monitoring::status::{CandidateStatus, GroupStatus, NodeCheck, Ready, Status};
+use vipd_data::status::{CandidateStatus, GroupStatus, NodeCheck, Ready, Status};
 use vipd_formats::types::Instant;
 use vipd_linux::system::clock;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
-use vipd_core::commands::finding::Verdict;
+use vipd_data::finding::Verdict;
 use vipd_formats::config::{Config, Group, Probe};
 use vipd_linux::check::Prober;
 use vipd_linux::check::neighbour::owner;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use rustix::thread::{CapabilitySet, capability_is_in_bounding_set};
-use vipd_core::commands::finding::Verdict;
+use vipd_data::finding::Verdict;
 use vipd_formats::config::{Check, Config, Probe, ProxyKind};
 use vipd_linux::process::root::scripts::PATH;
 use vipd_linux::system::{file, image};

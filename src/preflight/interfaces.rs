@@ -3,8 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-use vipd_core::addresses::interfaces::{Finding, survey};
-use vipd_core::commands::finding::Verdict;
+use vipd_core::host::interfaces::{Finding, survey};
+use vipd_data::finding::Verdict;
 use vipd_formats::config::Member;
 use vipd_formats::types::IfIndex;
 use vipd_linux::gate::list_links;

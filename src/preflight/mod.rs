@@ -23,7 +23,7 @@ use vipd_linux::system::rights::Rights;
 use crate::api::output::Finding;
 use crate::setup::instance;
 use crate::setup::uses::Uses;
-use vipd_core::commands::finding::Verdict;
+use vipd_data::finding::Verdict;
 
 use crate::setup::waiting::on_disk;
 

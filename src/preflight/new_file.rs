@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use vipd_core::commands::finding::Verdict;
-use vipd_core::commands::rollout::file::Doubts;
-use vipd_core::health::progress::Sign;
+use vipd_data::finding::Verdict;
+use vipd_data::progress::Sign;
 use vipd_formats::config::{Check, Config, Probe};
 use vipd_linux::check::Prober;
+use vipd_operations::rollout::file::Doubts;
 
 use super::{Diagnosis, daemon_findings};
 

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use vipd_core::commands::finding::Verdict;
+use vipd_data::finding::Verdict;
 use vipd_formats::config::{Config, Hook, HookKind, Probe, ProxyKind, Script};
 use vipd_formats::types::{Named as _, named};
 use vipd_linux::process::root::list::{List, Reader};

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use vipd_core::commands::finding::Verdict;
+use vipd_data::finding::Verdict;
 use vipd_formats::config::{Attach, Config, Device, Probe, Trust};
 use vipd_linux::process::commands;
 use vipd_linux::process::root::list::List;

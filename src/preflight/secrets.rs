@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use vipd_core::commands::finding::Verdict;
+use vipd_data::finding::Verdict;
 use vipd_formats::config::{Config, HookKind, Member, TlsClient};
 use vipd_linux::client::tls;
 use vipd_linux::state::secret::{self, SecretError};

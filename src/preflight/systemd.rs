@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nix::unistd::geteuid;
-use vipd_core::commands::finding::Verdict;
+use vipd_data::finding::Verdict;
 use vipd_formats::config::{Config, Probe, ProxyKind};
 use vipd_linux::process::program::systemctl;
 use vipd_linux::proxy::{Unmanageable, may_manage, without_process};

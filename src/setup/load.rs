@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use vipd_core::node::event::Secrets;
+use vipd_data::event::Secrets;
 use vipd_formats::config::{self, Config, Diagnostic, HostError, redact};
 use vipd_formats::wire::peer::Keyring;
 use vipd_linux::state::key_copies;

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use nix::net::if_::if_nametoindex;
-use vipd_core::node::event::KernelAddress;
+use vipd_data::event::KernelAddress;
 use vipd_formats::config::{Config, Net};
 use vipd_formats::types::IfIndex;
 use vipd_linux::net::netlink::Requests;

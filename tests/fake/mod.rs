@@ -14,14 +14,14 @@ use vipd::api::{
     ApplyReport, ApplyRequest, Backend, Connections, DecisionReport, DecisionRequest, FenceOrder,
     FileOfHost, HookReport, Invitation, MoveReport, ReloadError, ReloadReport, Unavailable,
 };
-use vipd_core::commands::rollout::report::FileState;
-use vipd_core::monitoring::status::{
+use vipd_data::event::decisions::Topic;
+use vipd_data::status::{
     AddressState, AddressStatus, Condition, GroupStatus, HookCall, Note, Role, Severity, Status,
 };
-use vipd_core::node::event::decisions::Topic;
 use vipd_formats::config::edit::Edit;
 use vipd_formats::types::{Instant, Priority, VrId};
 use vipd_linux::state::events::{EventLog, EventQuery, Record};
+use vipd_operations::rollout::report::FileState;
 
 pub(crate) struct Fake {
     pub(crate) events: EventLog,

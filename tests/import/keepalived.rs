@@ -147,7 +147,7 @@ fn what_only_one_host_had_stays_on_that_host() {
     for (me, checks, first, second) in [(0, 0, "eth0", "eth1"), (1, 1, "ens3", "ens4")] {
         let local = config.on_node(me);
         let group = &local.groups[0];
-        let named = [&group.interface, &group.addresses[1].interface, &group.routes[0].interface];
+        let named = [&group.interface, &group.addresses[1].interface, &group.routes[1].interface];
         assert_eq!(named.map(Option::as_deref), [first, second, second].map(Some));
         assert_eq!(group.addresses[1].label, Some(format!("{second}:a")));
         assert_eq!((local.checks.len(), local.hooks.len(), group.routes.len()), (checks, 1, 2));

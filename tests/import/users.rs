@@ -1,6 +1,6 @@
 //! Scripts that name no user. The expected results are those of keepalived 2.2.7.
 
-use vipd_core::commands::finding::Verdict;
+use vipd_data::finding::Verdict;
 use vipd_import::{Import, Machine, Request, Source};
 
 use super::{Imported, instance};

@@ -6,7 +6,7 @@ use std::process::{Output, Stdio};
 use serde_json::Value;
 use tokio::process::Command;
 use vipd::api::{ReloadError, Unavailable};
-use vipd_core::monitoring::status::Status;
+use vipd_data::status::Status;
 
 use super::json::Fields;
 use super::record;

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::Value;
-use vipd_core::monitoring::hook::call::{Call, CallContext, call};
-use vipd_core::monitoring::hook::{EventKind, Fencing, HookEvent, State};
 use vipd_formats::types::{Instant, Priority};
 use vipd_linux::hook::{Script, run};
 use vipd_linux::process::root::scripts;
+use vipd_operations::hook::call::{Call, CallContext, call};
+use vipd_operations::hook::{EventKind, Fencing, HookEvent, State};
 use vipd_sim::{parse, rig};
 
 use super::json::type_of;

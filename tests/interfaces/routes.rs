@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use vipd::api::Unavailable;
 use vipd::api::web::{Listen, serve};
-use vipd_core::monitoring::status::Role;
+use vipd_data::status::Role;
 
 use super::json::Fields;
 use super::record::{self, list};

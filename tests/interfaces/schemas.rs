@@ -11,7 +11,7 @@ use vipd::api::{
     ApplyReport, Connections, DecisionReport, EarlierFile, ErrorBody, FileOfHost, Health,
     HookReport, Invitation, MoveReport, ReloadReport,
 };
-use vipd_core::monitoring::status::Status;
+use vipd_data::status::Status;
 use vipd_linux::state::events::{Page, Record};
 
 use crate::config::files::is_file;

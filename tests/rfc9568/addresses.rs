@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use vipd_core::monitoring::status::Role;
-use vipd_core::node::event::{Event, Failure, KernelAddress, Task};
+use vipd_data::event::{Event, Failure, KernelAddress, Task};
+use vipd_data::status::Role;
 use vipd_formats::types::Mac;
 use vipd_sim::rig::*;
 

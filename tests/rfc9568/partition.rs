@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use vipd_core::node::event::{Event, ProbeEvent};
+use vipd_data::event::{Event, ProbeEvent};
 use vipd_formats::types::Mac;
 use vipd_formats::wire::client_probe::Answer;
 use vipd_sim::rig::*;

@@ -1,7 +1,7 @@
 //! Received adverts: RFC 9568 §7.1 and the additions of version 2.
 
-use vipd_core::monitoring::status::Role;
-use vipd_core::node::event::Event;
+use vipd_data::event::Event;
+use vipd_data::status::Role;
 use vipd_formats::config::Config;
 use vipd_sim::rig::*;
 

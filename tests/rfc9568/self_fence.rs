@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use vipd_core::monitoring::status::{Role, WatchdogStatus};
-use vipd_core::node::event::{Event, Failure, ProxyEvent, Task, Watchdog};
+use vipd_data::event::{Event, Failure, ProxyEvent, Task, Watchdog};
+use vipd_data::status::{Role, WatchdogStatus};
 use vipd_formats::types::GroupId;
 use vipd_sim::rig::{Effect, HIGHER, OWN, Packet, Rig, VIP, file, group, ms, parse};
 

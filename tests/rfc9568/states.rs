@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use vipd_core::monitoring::status::{PeerKind, Role};
-use vipd_core::node::event::{Action, Event};
+use vipd_data::event::{Action, Event};
+use vipd_data::status::{PeerKind, Role};
 use vipd_formats::types::{GateId, Priority};
 use vipd_sim::rig::*;
 

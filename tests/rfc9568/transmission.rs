@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use vipd_core::node::event::{Action, Event};
+use vipd_data::event::{Action, Event};
 use vipd_formats::config;
 use vipd_formats::types::Priority;
 use vipd_sim::rig::*;
@@ -291,7 +291,7 @@ fn row_30_each_family_has_its_own_interval_and_counters() {
 fn row_30_a_better_router_in_one_family_takes_over_both() {
     let mut rig = Rig::active(&both_families());
     rig.receive(&Packet::v6(HIGHER6, 101));
-    assert_eq!(rig.role(), vipd_core::monitoring::status::Role::Backup);
+    assert_eq!(rig.role(), vipd_data::status::Role::Backup);
     assert!(rig.host.addresses.is_empty());
 }
 

@@ -3,7 +3,7 @@
 use std::fs;
 
 use vipd::daemon::state::state_dir::{NODE, WITNESS};
-use vipd_core::monitoring::status::Severity;
+use vipd_data::status::Severity;
 use vipd_linux::state::decisions::DecisionFile;
 use vipd_linux::state::history::History;
 use vipd_linux::state::membership::MembershipRecord;

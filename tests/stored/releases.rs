@@ -9,12 +9,10 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use vipd::daemon::state::renamed;
 use vipd::daemon::state::state_dir::NODE;
-use vipd_core::commands::rollout::file::Applied;
-use vipd_core::commands::rollout::history::Replaced;
-use vipd_core::lease::audit::Entry;
-use vipd_core::monitoring::status::{Cause, Name, Severity};
-use vipd_core::node::event::decisions::Topic;
-use vipd_core::node::event::leased::Leased;
+use vipd_data::event::decisions::Topic;
+use vipd_data::event::leased::Leased;
+use vipd_data::status::{Cause, Name, Severity};
+use vipd_data::votes::trace::Entry;
 use vipd_formats::types::Instant;
 use vipd_linux::fence::times::Times;
 use vipd_linux::state::decisions::DecisionFile;
@@ -22,6 +20,8 @@ use vipd_linux::state::failures::{FailureFile, Moment};
 use vipd_linux::state::history::History;
 use vipd_linux::state::membership::MembershipRecord;
 use vipd_linux::state::{durable, lease_trace, power, reset_reason, stored};
+use vipd_operations::rollout::file::Applied;
+use vipd_operations::rollout::history::Replaced;
 
 use super::{Dir, files, names, recorded};
 

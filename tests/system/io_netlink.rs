@@ -13,7 +13,7 @@ use std::os::fd::AsFd;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use vipd_core::node::event::{AddressSpec, Event, Failure, KernelAddress, Link, PortSpec, Task};
+use vipd_data::event::{AddressSpec, Event, Failure, KernelAddress, Link, PortSpec, Task};
 use vipd_formats::types::{AddressIx, GroupId, IfIndex};
 use vipd_linux::net::netlink::{Change, Changes, Monitor, Reason, Requests, watch};
 use vipd_linux::net::port::Filters;

@@ -10,7 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use vipd_core::node::event::{AddressSpec, PortSpec};
+use vipd_data::event::{AddressSpec, PortSpec};
 use vipd_formats::types::IfIndex;
 use vipd_formats::wire::vrrp::Meta;
 use vipd_linux::net::netlink::{Change, Requests};

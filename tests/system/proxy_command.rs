@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use vipd_core::node::event::{ProxyEvent, ProxyOrder};
+use vipd_data::event::{ProxyEvent, ProxyOrder};
 use vipd_formats::config::{Proxy, ProxyKind, Run};
 use vipd_formats::types::GroupId;
 use vipd_linux::proxy::Supervisor;

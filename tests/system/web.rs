@@ -10,8 +10,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use vipd::api::web::metrics::Takeovers;
 use vipd::api::web::{Listen, ListenFailure, serve};
-use vipd_core::monitoring::status::moves::Move;
-use vipd_core::monitoring::status::{
+use vipd_data::status::moves::Move;
+use vipd_data::status::{
     Cause, CheckStatus, ConnectionsStatus, GateStatus, LeaseStatus, Note, Role, Severity,
     VoterStatus, VotingStatus,
 };
@@ -85,7 +85,7 @@ async fn get(port: u16, path: &str) -> (u16, String) {
 }
 
 /// A status that contains every measured value.
-fn status_with_all_values() -> vipd_core::monitoring::status::Status {
+fn status_with_all_values() -> vipd_data::status::Status {
     let mut status = status();
     status.now = clock::now();
     let lease = LeaseStatus {

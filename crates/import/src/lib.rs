@@ -21,7 +21,7 @@ mod write;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use vipd_core::commands::finding::{Finding, Step};
+use vipd_data::finding::{Finding, Step};
 
 pub use lease::{LeaseAdvice, NO_LEASE_COMMENT};
 use notes::Notes;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use vipd_core::commands::finding::{Finding, Verdict};
+use vipd_data::finding::{Finding, Verdict};
 
 use super::ImportError;
 

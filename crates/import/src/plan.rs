@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use toml::Value;
-use vipd_core::commands::finding::Step;
+use vipd_data::finding::Step;
 
 use super::notes::Place;
 

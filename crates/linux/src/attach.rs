@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use nix::unistd::{AccessFlags, eaccess};
-use vipd_core::node::event::reach::{AgentAnswer, AgentVerb};
+use vipd_data::event::reach::{AgentAnswer, AgentVerb};
 use vipd_formats::config::{Attach, Group};
 use zeroize::Zeroizing;
 

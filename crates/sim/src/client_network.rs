@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use vipd_core::node::event::{Action, ProbeEvent};
+use vipd_data::event::{Action, ProbeEvent};
 use vipd_formats::types::Mac;
 use vipd_formats::wire::client_probe::{Answer, Packet};
 

@@ -5,17 +5,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use vipd_core::Node;
-use vipd_core::lease::votes::list::AddressList;
-use vipd_core::lease::votes::record::StoredRecord;
-use vipd_core::lease::votes::stored::{OpenGate, StoredVote, without_holders};
-use vipd_core::monitoring::status::Note;
-use vipd_core::node::event::decisions::Decision;
-use vipd_core::node::event::drain::{ConnectionCount, DrainEvent, DrainGate, LocalUse};
-use vipd_core::node::event::leased::Leased;
-use vipd_core::node::event::{
+use vipd_data::event::decisions::Decision;
+use vipd_data::event::drain::{ConnectionCount, DrainEvent, DrainGate, LocalUse};
+use vipd_data::event::leased::Leased;
+use vipd_data::event::{
     Action, BootMemory, Event, KernelAddress, Link, NodePower, ProxyEvent, ProxyOrder, Resume,
     Secrets, Task,
 };
+use vipd_data::status::Note;
+use vipd_data::votes::list::AddressList;
+use vipd_data::votes::stored::StoredRecord;
+use vipd_data::votes::stored::{OpenGate, StoredVote, without_holders};
 use vipd_formats::config::Config;
 use vipd_formats::types::{
     Family, GateId, GroupId, IfIndex, Incarnation, Instant, ListId, Mac, Priority, VoterIx, Voters,

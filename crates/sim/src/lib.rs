@@ -30,9 +30,9 @@ pub mod world;
 
 use std::sync::Arc;
 
-use vipd_core::health::check::CheckResult;
-use vipd_core::node::event::decisions::{About, Order, Text};
-use vipd_core::node::event::{Event, Secrets};
+use vipd_data::event::check::CheckResult;
+use vipd_data::event::decisions::{About, Order, Text};
+use vipd_data::event::{Event, Secrets};
 use vipd_formats::config::{self, Config};
 use vipd_formats::types::Instant;
 

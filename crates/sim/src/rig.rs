@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vipd_core::Node;
-use vipd_core::monitoring::status::{GroupStatus, Role, Status};
-use vipd_core::node::event::{Action, Event, Failure, KernelAddress, PortSpec, Resume, Task};
+use vipd_data::event::{Action, Event, Failure, KernelAddress, PortSpec, Resume, Task};
+use vipd_data::status::{GroupStatus, Role, Status};
 use vipd_formats::config::Config;
 use vipd_formats::types::{Family, IfIndex, Instant, VoterIx};
 use vipd_formats::wire::peer::Entry;

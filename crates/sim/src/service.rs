@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::health::progress::{Clues, Sign};
-use vipd_core::health::runs::{CheckRun, CheckRuns, RunOutcome};
-use vipd_core::node::event::{Action, Event, ProxyEvent, ProxyOrder, Task, UnitJob};
+use vipd_core::parts::health::runs::{CheckRun, CheckRuns, RunOutcome};
+use vipd_data::event::{Action, Event, ProxyEvent, ProxyOrder, Task, UnitJob};
+use vipd_data::progress::{Clues, Sign};
 use vipd_formats::config::{Check, Probe};
 use vipd_formats::types::{GroupId, Instant};
 

@@ -7,8 +7,8 @@ use std::fmt::Write as _;
 
 use serde_json::json;
 use vipd_core::Node;
-use vipd_core::node::event::reach::BgpOrder;
-use vipd_core::node::event::{Action, Power, ProxyOrder, Task};
+use vipd_data::event::reach::BgpOrder;
+use vipd_data::event::{Action, Power, ProxyOrder, Task};
 use vipd_formats::types::{Instant, VoterIx};
 use vipd_formats::wire::peer::decisions::Text;
 use vipd_formats::wire::peer::{Message, Payload, codec, record};

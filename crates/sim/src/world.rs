@@ -5,13 +5,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::monitoring::status::faults::Mismatch;
-use vipd_core::monitoring::status::moves::{Move, PastMove};
-use vipd_core::monitoring::status::{GroupStatus, Role, Status};
-use vipd_core::node::event::drain::DrainEvent;
-use vipd_core::node::event::{
-    Action, Event, FenceEvent, Power, ProbeEvent, ProxyOrder, Resume, Task,
-};
+use vipd_data::event::drain::DrainEvent;
+use vipd_data::event::{Action, Event, FenceEvent, Power, ProbeEvent, ProxyOrder, Resume, Task};
+use vipd_data::status::faults::Mismatch;
+use vipd_data::status::moves::{Move, PastMove};
+use vipd_data::status::{GroupStatus, Role, Status};
 use vipd_formats::config::Config;
 use vipd_formats::types::{Family, GroupId, Incarnation, Instant, Priority, VoterIx};
 use vipd_formats::wire::test_frame;

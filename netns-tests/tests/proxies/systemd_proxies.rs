@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use netns_tests::nspawn::{Host, Rootfs};
 use tokio::sync::mpsc;
-use vipd_core::node::event::{ProxyEvent, ProxyNotice, ProxyOrder, UnitJob};
+use vipd_data::event::{ProxyEvent, ProxyNotice, ProxyOrder, UnitJob};
 use vipd_formats::config::{Proxy, ProxyKind, Run};
 use vipd_formats::types::GroupId;
 use vipd_linux::proxy::{Bus, Supervisor};

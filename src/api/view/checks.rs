@@ -1,6 +1,6 @@
 //! The checks and their results.
 
-use vipd_core::monitoring::status::{CheckStatus, GroupStatus};
+use vipd_data::status::{CheckStatus, GroupStatus};
 use vipd_formats::config::EffectKind;
 
 use super::View;

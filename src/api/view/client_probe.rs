@@ -1,6 +1,6 @@
 //! What the backups find when they ask for the addresses.
 
-use vipd_core::monitoring::status::{GroupStatus, ProbeStatus};
+use vipd_data::status::{GroupStatus, ProbeStatus};
 
 use super::View;
 use super::text::{Row, Tone, cell, table};

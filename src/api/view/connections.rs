@@ -1,6 +1,6 @@
 //! The number of connections to each group.
 
-use vipd_core::monitoring::status::{ConnectionsStatus, GroupStatus};
+use vipd_data::status::{ConnectionsStatus, GroupStatus};
 
 use super::View;
 use super::text::{Tone, clean, indented};

@@ -1,10 +1,10 @@
 //! The decisions of operators: those in force, and the result of a new one.
 
 use jiff::Timestamp;
-use vipd_core::commands::requests::decisions::DecisionReport;
-use vipd_core::monitoring::message::duration::format_duration;
-use vipd_core::monitoring::status::DecisionStatus;
-use vipd_core::node::event::decisions::About;
+use vipd_data::event::decisions::About;
+use vipd_data::message::duration::format_duration;
+use vipd_data::status::DecisionStatus;
+use vipd_operations::requests::decisions::DecisionReport;
 
 use super::View;
 use super::text::{Row, Tone, cell, table};
@@ -68,7 +68,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use vipd_core::node::event::decisions::Topic;
+    use vipd_data::event::decisions::Topic;
     use vipd_formats::types::Instant;
 
     #[test]

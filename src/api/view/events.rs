@@ -1,7 +1,7 @@
 //! `vipctl events`: one line for each event.
 
 use jiff::tz::TimeZone;
-use vipd_core::monitoring::status::Severity;
+use vipd_data::status::Severity;
 use vipd_linux::state::events::Record;
 
 use super::text::{Tone, clean};
@@ -25,7 +25,7 @@ pub fn event(record: &Record, zone: &TimeZone, color: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use vipd_core::monitoring::status::Note;
+    use vipd_data::status::Note;
     use vipd_formats::types::Instant;
 
     #[test]

@@ -1,6 +1,6 @@
 //! `vipctl explain`: why each node holds a group or does not hold it.
 
-use vipd_core::monitoring::status::{CandidateStatus, GroupStatus, Severity, Status};
+use vipd_data::status::{CandidateStatus, GroupStatus, Severity, Status};
 
 use super::View;
 use super::checks::checks;

@@ -1,6 +1,6 @@
 //! The fencing part of `vipctl status`: the state of each node and its fence devices.
 
-use vipd_core::monitoring::status::{DeviceStatus, FenceState, FencingStatus};
+use vipd_data::status::{DeviceStatus, FenceState, FencingStatus};
 
 use super::View;
 use super::text::{Row, Tone, cell, table};

@@ -2,9 +2,9 @@
 
 use std::fmt::Write as _;
 
-use vipd_core::commands::finding::Finding;
-use vipd_core::commands::rollout::history::EarlierFile;
-use vipd_core::commands::rollout::report::{ApplyReport, FileOfHost, FileState};
+use vipd_data::finding::Finding;
+use vipd_operations::rollout::history::EarlierFile;
+use vipd_operations::rollout::report::{ApplyReport, FileOfHost, FileState};
 
 use super::View;
 use super::text::{Line, Row, Tone, cell, clean, table};

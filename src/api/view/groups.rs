@@ -1,6 +1,6 @@
 //! The table of groups.
 
-use vipd_core::monitoring::status::{
+use vipd_data::status::{
     AddressState, AddressStatus, ElectionStatus, GroupStatus, ProxyState, ProxyStatus, Role,
     RoutingState, RoutingStatus, Severity,
 };

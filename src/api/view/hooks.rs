@@ -1,6 +1,6 @@
 //! `vipctl hook`: the state of all hooks, and the result of one call.
 
-use vipd_core::monitoring::status::{HookStatus, Status};
+use vipd_data::status::{HookStatus, Status};
 
 use crate::api::HookReport;
 
@@ -65,7 +65,7 @@ pub fn hook(report: &HookReport) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use vipd_core::monitoring::status::HookCall;
+    use vipd_data::status::HookCall;
     use vipd_formats::types::Instant;
 
     #[test]

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use vipd_core::monitoring::message::duration::format_duration;
-use vipd_core::monitoring::status::Status;
+use vipd_data::message::duration::format_duration;
+use vipd_data::status::Status;
 
 use crate::api::{Connections, MoveReport};
 

@@ -4,11 +4,11 @@ use std::cmp::Reverse;
 use std::fmt::Write as _;
 
 use jiff::{Timestamp, Zoned};
-use vipd_core::monitoring::message::duration::format_duration;
-use vipd_core::monitoring::status::ProxyState;
-use vipd_core::node::event::drain::DrainPhase;
+use vipd_data::event::drain::DrainPhase;
+use vipd_data::message::duration::format_duration;
+use vipd_data::status::ProxyState;
 
-use vipd_core::monitoring::verdict::{
+use vipd_operations::verdict::{
     BgpSession, Group, Host, HostState, Level, Problem, State, Summary, refuses_clients,
 };
 

@@ -1,6 +1,6 @@
 //! Failures on other nodes: proxies and checks.
 
-use vipd_core::monitoring::status::{CandidateStatus, GroupStatus, NodeCheck};
+use vipd_data::status::{CandidateStatus, GroupStatus, NodeCheck};
 
 use super::View;
 use super::text::{Row, Tone, cell, table};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use vipd_core::monitoring::message::duration::format_duration;
-use vipd_core::monitoring::status::{
+use vipd_data::event::reach::BgpStatus;
+use vipd_data::message::duration::format_duration;
+use vipd_data::status::{
     Condition, GroupStatus, PeerKind, PeerStatus, Severity, Status, WatchdogStatus,
 };
-use vipd_core::node::event::reach::BgpStatus;
 
 use super::View;
 use super::checks::checks;

@@ -1,6 +1,6 @@
 //! The complete output of `vipctl status --all`.
 
-use vipd_core::monitoring::status::*;
+use vipd_data::status::*;
 use vipd_formats::types::{Family, Instant, Priority, VrId};
 
 use super::*;

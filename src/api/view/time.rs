@@ -1,7 +1,7 @@
 //! Formats times and durations.
 
 use jiff::{SignedDuration, Zoned};
-use vipd_core::monitoring::message::duration::format_duration;
+use vipd_data::message::duration::format_duration;
 use vipd_formats::types::Instant;
 
 /// The boot clock and the wall clock at the same moment, to convert times of one into the other.

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use vipd_core::monitoring::message::duration::{format_duration, format_precisely};
-use vipd_core::monitoring::status::{
+use vipd_data::message::duration::{format_duration, format_precisely};
+use vipd_data::status::{
     GateStatus, GroupStatus, LeaseStatus, RenewalStatus, Status, VoteStatus, VoterStatus,
     VotingStatus,
 };

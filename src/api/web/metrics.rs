@@ -14,14 +14,12 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use serde::Serialize;
-use vipd_core::monitoring::status::moves::Move;
-use vipd_core::monitoring::status::{
-    AddressState, Cause, GroupStatus, ProxyState, Role, Severity, Status,
-};
-use vipd_core::node::event::drain::DrainPhase;
+use vipd_data::event::drain::DrainPhase;
+use vipd_data::status::moves::Move;
+use vipd_data::status::{AddressState, Cause, GroupStatus, ProxyState, Role, Severity, Status};
 use vipd_formats::types::{Instant, Priority};
 
-use vipd_core::monitoring::verdict::{self, Level, Now, State, Summary};
+use vipd_operations::verdict::{self, Level, Now, State, Summary};
 
 use super::serves;
 

@@ -25,7 +25,7 @@ use jiff::Timestamp;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
-use vipd_core::monitoring::status::{GroupStatus, Role, Status};
+use vipd_data::status::{GroupStatus, Role, Status};
 use vipd_formats::config::{Config, json_without_secrets};
 use vipd_formats::types::Instant;
 use vipd_linux::system::clock;

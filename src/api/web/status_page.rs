@@ -2,12 +2,12 @@
 
 use jiff::Timestamp;
 use serde::Serialize;
-use vipd_core::monitoring::status::{FenceState, Status};
+use vipd_data::status::{FenceState, Status};
 use vipd_formats::types::Instant;
 use vipd_linux::state::events::EventLog;
 
 use crate::api::output::Event;
-use vipd_core::monitoring::verdict::{Now, Summary};
+use vipd_operations::verdict::{Now, Summary};
 
 /// How many moves the page shows.
 const MOVES: usize = 12;
@@ -110,7 +110,7 @@ fn checks(status: &Status) -> Vec<Check> {
     all
 }
 
-fn decision(decision: &vipd_core::monitoring::status::DecisionStatus) -> Decision {
+fn decision(decision: &vipd_data::status::DecisionStatus) -> Decision {
     Decision {
         topic: decision.topic.name().to_owned(),
         host: decision.node.clone(),

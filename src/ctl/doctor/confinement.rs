@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use vipd_core::commands::finding::Verdict;
+use vipd_data::finding::Verdict;
 use vipd_linux::process::program;
 
 use crate::preflight::Diagnosis;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use vipd_core::commands::finding::Verdict;
-use vipd_core::node::event::drain::LONGEST_IN_SHUTDOWN;
+use vipd_data::event::drain::LONGEST_IN_SHUTDOWN;
+use vipd_data::finding::Verdict;
 use vipd_formats::config::{Config, Graceful};
 use vipd_linux::net::cards;
 use vipd_linux::process::root::list::List;

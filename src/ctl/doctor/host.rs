@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use vipd_core::commands::finding::Verdict;
-use vipd_core::monitoring::message::Name;
-use vipd_core::monitoring::status::Status;
-use vipd_core::monitoring::verdict::{Level, Problem, Summary};
+use vipd_data::finding::Verdict;
+use vipd_data::message::Name;
+use vipd_data::status::Status;
 use vipd_formats::config::{Config, lint, same_host};
 use vipd_linux::process::program;
 use vipd_linux::system::{autostart, file};
+use vipd_operations::verdict::{Level, Problem, Summary};
 
 use crate::daemon::kernel::gatekeeper;
 use crate::preflight::Diagnosis;
@@ -323,7 +323,7 @@ fn problems(status: &Status, now: Timestamp) -> Vec<Diagnosis> {
 mod tests {
     use super::*;
     use crate::api::condition;
-    use vipd_core::monitoring::status::Severity;
+    use vipd_data::status::Severity;
     use vipd_formats::config::parse;
 
     const FILE: &str = "

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use vipd_core::commands::finding::Verdict;
-use vipd_core::monitoring::message::duration::{format_duration, format_precisely};
-use vipd_core::monitoring::status::{RenewalStatus, Status};
+use vipd_data::finding::Verdict;
+use vipd_data::message::duration::{format_duration, format_precisely};
+use vipd_data::status::{RenewalStatus, Status};
 use vipd_formats::config::{Config, Lease, Member, Probe};
 use vipd_linux::check::Prober;
 use vipd_linux::system::{clock, timekeeping};

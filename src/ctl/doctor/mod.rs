@@ -25,11 +25,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use vipd_core::commands::finding::Verdict;
-use vipd_core::fencing::steps::sole_supplies;
-use vipd_core::health::progress::Sign;
-use vipd_core::health::proxy_checks;
-use vipd_core::monitoring::status::{Standing, Status};
+use vipd_core::controllers::fencing::steps::sole_supplies;
+use vipd_core::parts::health::proxy_checks;
+use vipd_data::finding::Verdict;
+use vipd_data::progress::Sign;
+use vipd_data::status::{Standing, Status};
 use vipd_formats::config::{Check, Config, Device, Effect, Member, On, Probe, Sessions};
 use vipd_linux::check::{ProbeError, Prober};
 use vipd_linux::client::sessions;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::if_nametoindex;
-use vipd_core::commands::finding::Verdict;
-use vipd_core::monitoring::message::Name;
-use vipd_core::monitoring::status::{PeerStatus, Role, Status, VoterStatus};
+use vipd_data::finding::Verdict;
+use vipd_data::message::Name;
+use vipd_data::status::{PeerStatus, Role, Status, VoterStatus};
 use vipd_formats::config::{Config, Group, Member};
 use vipd_formats::types::{VrId, is_link_local};
 use vipd_linux::net::adverts::{self, Advertiser};
@@ -394,7 +394,7 @@ fn peer(config: &Config, voter: &VoterStatus) -> Diagnosis {
 mod tests {
     use super::*;
     use crate::api::condition;
-    use vipd_core::monitoring::status::{Severity, VotingStatus};
+    use vipd_data::status::{Severity, VotingStatus};
     use vipd_formats::config::parse;
     use vipd_formats::types::Priority;
 

@@ -1,6 +1,6 @@
 //! Finds two nodes that fence each other and cannot tell which of them is cut off.
 
-use vipd_core::commands::finding::Verdict;
+use vipd_data::finding::Verdict;
 use vipd_formats::config::{Config, Device, Member, Safety};
 use vipd_linux::check::gateway;
 

@@ -1,6 +1,6 @@
 //! Finds services that no check tests, or that differ between the holder and a backup.
 
-use vipd_core::commands::finding::Verdict;
+use vipd_data::finding::Verdict;
 use vipd_formats::config::{Check, Config, Effect, Group, On, Probe, Proxy, Run};
 use vipd_formats::types::Family;
 use vipd_linux::net::sockdiag;

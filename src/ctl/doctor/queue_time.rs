@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use vipd_core::commands::finding::Verdict;
-use vipd_core::monitoring::message::duration::format_precisely;
+use vipd_data::finding::Verdict;
+use vipd_data::message::duration::format_precisely;
 use vipd_formats::config::{Config, Lease};
 use vipd_linux::net::queues::{self, Queue};
 

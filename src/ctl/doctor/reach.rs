@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use vipd_core::commands::finding::Verdict;
-use vipd_core::monitoring::status::Status;
+use vipd_data::finding::Verdict;
+use vipd_data::status::Status;
 use vipd_formats::config::{Config, Node};
 use vipd_formats::types::is_link_local;
 

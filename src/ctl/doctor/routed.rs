@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use vipd_core::commands::finding::Verdict;
-use vipd_core::monitoring::message::duration::format_duration;
-use vipd_core::monitoring::status::Status;
-use vipd_core::node::event::reach::{AgentAnswer, AgentVerb, BgpStatus};
+use vipd_data::event::reach::{AgentAnswer, AgentVerb, BgpStatus};
+use vipd_data::finding::Verdict;
+use vipd_data::message::duration::format_duration;
+use vipd_data::status::Status;
 use vipd_formats::config::{Check, Config, Group, Probe};
 use vipd_linux::attach;
 

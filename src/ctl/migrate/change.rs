@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use vipd_core::commands::rollout::file;
-use vipd_core::commands::rollout::report::FileState;
-use vipd_core::monitoring::status::Status;
+use vipd_data::status::Status;
 use vipd_formats::config;
+use vipd_operations::rollout::file;
+use vipd_operations::rollout::report::FileState;
 
 use crate::api::client::Client;
 use crate::cli::tools::{ApplyOptions, MigrateArgs};

@@ -1,9 +1,9 @@
 //! `vipctl migrate --finish`: the change from plain VRRP to the lease.
 
-use vipd_core::commands::rollout::report::FileState;
-use vipd_core::monitoring::status::Status;
+use vipd_data::status::Status;
 use vipd_formats::config::{Config, edit};
 use vipd_import::{LeaseAdvice, NO_LEASE_COMMENT};
+use vipd_operations::rollout::report::FileState;
 
 use crate::api::client::Client;
 use crate::cli::tools::MigrateArgs;

@@ -30,15 +30,15 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use vipd_core::commands::rollout::report::FileState;
 use vipd_formats::config::{Config, Effect};
 use vipd_linux::state::secret;
+use vipd_operations::rollout::report::FileState;
 
 use crate::api::client::Client;
 use crate::api::output::Verdict;
 use crate::cli::tools::MigrateArgs;
 use crate::cli::{self, CONFIG_FILE, Common, exit};
-use vipd_core::monitoring::verdict::{Level, Summary};
+use vipd_operations::verdict::{Level, Summary};
 
 use vipd_linux::process::program;
 

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use jiff::Timestamp;
-use vipd_core::monitoring::status::{GroupStatus, Role, Status};
+use vipd_data::status::{GroupStatus, Role, Status};
 use vipd_formats::config::{Check, Config, Effect};
 use vipd_linux::check::{ProbeError, Prober};
 use vipd_linux::net::local::is_here;
 
 use crate::api::client::Client;
-use vipd_core::monitoring::verdict::Summary;
+use vipd_operations::verdict::Summary;
 
 use super::outcome::{Address, Baseline, Fault, start_delay, takeover_time};
 use super::plan::Plan;

@@ -1,6 +1,6 @@
 //! Finds the units that systemd ties to keepalived. keepalived's own files do not show them.
 
-use vipd_core::commands::finding::Verdict;
+use vipd_data::finding::Verdict;
 
 use crate::api::output::Finding;
 use crate::preflight::Diagnosis;

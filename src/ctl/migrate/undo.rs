@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 
-use vipd_core::monitoring::status::Status;
+use vipd_data::status::Status;
 use vipd_formats::config::{self, Config, edit};
 
 use crate::api::client::Client;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use vipd_core::monitoring::status::PeerKind;
+use vipd_data::status::PeerKind;
 use vipd_formats::config::is_host_name;
 use vipd_linux::state::events::{CAPACITY, EventQuery};
 use vipd_linux::system::{file, image};

@@ -5,12 +5,12 @@ mod wait;
 use std::io::{self, IsTerminal as _};
 
 use jiff::Zoned;
-use vipd_core::monitoring::status::Status;
+use vipd_data::status::Status;
 
 use crate::api::client::Client;
 use crate::api::view::{self, View};
 use crate::cli::{Common, StatusArgs, exit};
-use vipd_core::monitoring::verdict::{State, Summary};
+use vipd_operations::verdict::{State, Summary};
 
 use super::failure::Failure;
 use super::terminal::{self, json, json_line, print, size};

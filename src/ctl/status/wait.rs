@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use vipd_core::monitoring::status::{DaemonState, Ready, Reported, Standing, Status};
+use vipd_data::status::{DaemonState, Ready, Reported, Standing, Status};
 use vipd_formats::types::Instant;
 use vipd_linux::state::key_copies;
 use vipd_linux::system::{autostart, clock, image};
@@ -18,9 +18,7 @@ use crate::ctl::is_witness;
 use crate::ctl::terminal::{json, print};
 use crate::daemon::state::file_on_disk;
 use crate::setup::{load, removed};
-use vipd_core::monitoring::verdict::{
-    Group, Host, HostState, State, Summary, is_as_intended, votes_now,
-};
+use vipd_operations::verdict::{Group, Host, HostState, State, Summary, is_as_intended, votes_now};
 
 /// The pause between two questions for the status.
 const PAUSE: Duration = Duration::from_millis(100);

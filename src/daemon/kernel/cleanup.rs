@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use vipd_core::node::event::routing;
-use vipd_core::node::event::{AddressSpec, KernelAddress};
+use vipd_data::event::routing;
+use vipd_data::event::{AddressSpec, KernelAddress};
 use vipd_linux::gate;
 use vipd_linux::net::netlink::{BATCH, Change, Requests, Routing};
 use vipd_linux::system::image;

@@ -8,10 +8,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::lease::votes::stored::OpenGate;
-use vipd_core::monitoring::status::GateStatus;
-use vipd_core::node::event::KernelAddress;
-use vipd_core::node::event::drain::DrainGate;
+use vipd_data::event::KernelAddress;
+use vipd_data::event::drain::DrainGate;
+use vipd_data::status::GateStatus;
+use vipd_data::votes::stored::OpenGate;
 use vipd_formats::config::{Config, Group, VirtualMac};
 use vipd_formats::types::{GateId, GroupId, IfIndex, Instant};
 use vipd_linux::gate::{

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use tokio::sync::mpsc;
-use vipd_core::node::event::drain::DrainGate;
+use vipd_data::event::drain::DrainGate;
 use vipd_formats::types::{Incarnation, Instant, VoterIx};
 use vipd_formats::wire::peer::connections::Connection;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use tokio::sync::oneshot;
-use vipd_core::monitoring::status::Status;
-use vipd_core::node::event::Event;
+use vipd_data::event::Event;
+use vipd_data::status::Status;
 use vipd_formats::types::Instant;
 use vipd_linux::system::hang::HangGuard;
 use vipd_linux::system::notify::{self, Watchdog};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use vipd_core::monitoring::status::{Note, Status, WatchdogStatus};
-use vipd_core::node::event::decisions::Order;
-use vipd_core::node::event::{Action, AllDecisions, Event, ProxyOrder, Secrets};
+use vipd_data::event::decisions::Order;
+use vipd_data::event::{Action, AllDecisions, Event, ProxyOrder, Secrets};
+use vipd_data::status::{Note, Status, WatchdogStatus};
 use vipd_formats::config::{self, Config, Device};
 use vipd_formats::types::{GroupId, Instant};
 use vipd_formats::wire::peer::Keyring;

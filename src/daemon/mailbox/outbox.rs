@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use vipd_core::monitoring::status::Note;
-use vipd_core::node::event::{Action, Event, Overload};
+use vipd_data::event::{Action, Event, Overload};
+use vipd_data::status::Note;
 use vipd_formats::config::Config;
 use vipd_formats::types::Instant;
 
@@ -132,7 +132,7 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use vipd_core::node::event::{FenceEvent, Power};
+    use vipd_data::event::{FenceEvent, Power};
     use vipd_formats::types::{DeviceIx, VoterIx};
 
     /// An outbox whose only place is taken.

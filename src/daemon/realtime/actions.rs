@@ -5,10 +5,10 @@ use std::io;
 use std::net::IpAddr;
 use std::ops::Range;
 
-use vipd_core::monitoring::message;
-use vipd_core::monitoring::status::Note;
-use vipd_core::node::event::drain::DrainGate;
-use vipd_core::node::event::{Action, BootMemory, Overload, ProxyOrder, Task};
+use vipd_data::event::drain::DrainGate;
+use vipd_data::event::{Action, BootMemory, Overload, ProxyOrder, Task};
+use vipd_data::message;
+use vipd_data::status::Note;
 use vipd_formats::types::{self, GroupId, IfIndex, Instant, Mac};
 use vipd_formats::wire::announce;
 

@@ -1,6 +1,6 @@
 //! Asks the other voters which version of vipd they run, and answers their questions.
 
-use vipd_core::monitoring::status::BuildStatus;
+use vipd_data::status::BuildStatus;
 use vipd_formats::config::Config;
 use vipd_formats::types::Instant;
 use vipd_formats::wire::peer::build::{Build, BuildMessage, PeerBuild};

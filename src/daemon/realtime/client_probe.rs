@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use vipd_core::node::event::{Event, ProbeEvent};
+use vipd_data::event::{Event, ProbeEvent};
 use vipd_formats::types::{IfIndex, Instant};
 use vipd_formats::wire::client_probe::Packet;
 use vipd_linux::net::client_probe::{Answers, Question};

@@ -11,9 +11,9 @@ use std::time::Duration;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollTimeout};
 use tokio::sync::oneshot;
-use vipd_core::monitoring::message;
-use vipd_core::monitoring::status::{GateStatus, Note};
-use vipd_core::node::event::{Action, Event, Failure, PortSpec, Resume, Secrets, Task};
+use vipd_data::event::{Action, Event, Failure, PortSpec, Resume, Secrets, Task};
+use vipd_data::message;
+use vipd_data::status::{GateStatus, Note};
 use vipd_formats::config::Config;
 use vipd_formats::types::{IfIndex, Instant};
 use vipd_formats::wire::announce;
@@ -248,7 +248,7 @@ pub(crate) fn run(mut shell: Shell, start: Start) -> bool {
         recorder.start(now, &name, &resume, &scratch.actions);
     }
     if let (None, Some(gate)) = (&resume.votes, resume.gate) {
-        lease_trace.add(gate, vec![vipd_core::lease::audit::Entry::VotesLost(now)]);
+        lease_trace.add(gate, vec![vipd_data::votes::trace::Entry::VotesLost(now)]);
     }
     let mut node = Node::new(core, recorder, lease_trace);
     if let Some(why) = no_gate {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use vipd_core::node::event::{Event, Overload, Watchdog};
+use vipd_data::event::{Event, Overload, Watchdog};
 use vipd_formats::types::Instant;
 use vipd_linux::system::watchdog::Watchdog as Device;
 

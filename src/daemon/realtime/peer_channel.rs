@@ -6,10 +6,10 @@ use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
-use vipd_core::monitoring::message::{self, Words};
-use vipd_core::monitoring::status::faults::Mismatch;
-use vipd_core::monitoring::status::{BuildStatus, Condition, Note, Status};
-use vipd_core::node::event::Event;
+use vipd_data::event::Event;
+use vipd_data::message::{self, Words};
+use vipd_data::status::faults::Mismatch;
+use vipd_data::status::{BuildStatus, Condition, Note, Status};
 use vipd_formats::backoff::Backoff;
 use vipd_formats::config::{Config, Member};
 use vipd_formats::types::{Incarnation, Instant, VoterIx};

@@ -14,8 +14,8 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread::JoinHandle;
 
 use serde::{Deserialize, Serialize};
-use vipd_core::lease::audit::Tracer;
-use vipd_core::node::event::{Action, Event, Resume};
+use vipd_core::node::tracer::Tracer;
+use vipd_data::event::{Action, Event, Resume};
 use vipd_formats::types::{IfIndex, Instant};
 use vipd_formats::wire::vrrp::Meta;
 use vipd_linux::state::lease_trace::LeaseTrace;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use vipd_core::Node;
-use vipd_core::node::event::{Action, Event, Secrets};
+use vipd_data::event::{Action, Event, Secrets};
 use vipd_formats::config;
 use vipd_formats::types::Instant;
 

@@ -9,9 +9,9 @@ use std::thread;
 use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use vipd_core::addresses::routes::Reconciler;
-use vipd_core::node::event::routing::{Change, Report, Wanted};
-use vipd_core::node::event::{Event, Failure};
+use vipd_core::controllers::routes::Reconciler;
+use vipd_data::event::routing::{Change, Report, Wanted};
+use vipd_data::event::{Event, Failure};
 use vipd_formats::types::Instant;
 use vipd_linux::net::netlink::{Changes, Reason, Routing};
 use vipd_linux::state::durable;

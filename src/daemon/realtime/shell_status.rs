@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use vipd_core::monitoring::message;
-use vipd_core::monitoring::status::{Condition, Status};
+use vipd_data::message;
+use vipd_data::status::{Condition, Status};
 use vipd_formats::types::Instant;
 use vipd_linux::net::port::Port;
 use vipd_linux::system::log;

@@ -14,10 +14,10 @@ use futures_util::stream::FuturesOrdered;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use vipd_core::commands::rollout::file::Contact;
-use vipd_core::commands::rollout::host::{Host as _, NodeHost as _, Request};
 use vipd_formats::config::Config;
 use vipd_linux::net::transfer::{Connection, HANDSHAKE};
+use vipd_operations::rollout::file::Contact;
+use vipd_operations::rollout::host::{Host as _, NodeHost as _, Request};
 
 use super::exchange::connect;
 use super::node::ThisNode;

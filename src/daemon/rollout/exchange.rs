@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use tokio::time::timeout;
-use vipd_core::commands::rollout::file::{Applied, Contact};
 use vipd_formats::wire::peer::Keyring;
 use vipd_linux::net::transfer::Connection;
 use vipd_linux::net::vrf::Vrfs;
 use vipd_linux::state::durable;
 use vipd_linux::state::stored::{self, StoredFile};
+use vipd_operations::rollout::file::{Applied, Contact};
 
 use crate::setup::waiting::on_disk;
 

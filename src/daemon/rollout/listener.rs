@@ -10,12 +10,12 @@ use futures_util::future::join_all;
 use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
-use vipd_core::commands::rollout::file::Contact;
-use vipd_core::commands::rollout::host::{Host as _, InForce, NodeHost as _, Request};
-use vipd_core::monitoring::message::{self, Name};
+use vipd_data::message::{self, Name};
 use vipd_formats::types::IfIndex;
 use vipd_linux::net::transfer::{self, Connection};
 use vipd_linux::system::clock;
+use vipd_operations::rollout::file::Contact;
+use vipd_operations::rollout::host::{Host as _, InForce, NodeHost as _, Request};
 
 use super::exchange::{EXCHANGE, MESSAGE};
 use super::joining::{self, Valid};

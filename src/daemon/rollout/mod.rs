@@ -1,4 +1,4 @@
-//! Connects the [rollout](vipd_core::commands::rollout) of the core with the disk and the other hosts.
+//! Connects the [rollout](vipd_operations::rollout) of the core with the disk and the other hosts.
 
 pub(crate) mod change_lock;
 pub(crate) mod exchange;

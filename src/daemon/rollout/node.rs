@@ -7,19 +7,19 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use tokio::sync::watch;
-use vipd_core::commands::rollout::Rollout;
-use vipd_core::commands::rollout::file::{Applied, Contact, Doubts};
-use vipd_core::commands::rollout::history::Replaced;
-use vipd_core::commands::rollout::host::{Host, InForce, NodeHost};
-use vipd_core::commands::rollout::report::{FileOfHost, compare, of_witnesses};
-use vipd_core::monitoring::message::{File, Name, Words};
-use vipd_core::monitoring::status::{Condition, Note, Status};
+use vipd_data::message::{File, Name, Words};
+use vipd_data::status::{Condition, Note, Status};
 use vipd_formats::config::Config;
 use vipd_formats::types::Instant;
 use vipd_linux::lock;
 use vipd_linux::net::vrf::Vrfs;
 use vipd_linux::state::{config_file, durable};
 use vipd_linux::system::{clock, file};
+use vipd_operations::rollout::Rollout;
+use vipd_operations::rollout::file::{Applied, Contact, Doubts};
+use vipd_operations::rollout::history::Replaced;
+use vipd_operations::rollout::host::{Host, InForce, NodeHost};
+use vipd_operations::rollout::report::{FileOfHost, compare, of_witnesses};
 
 use crate::api::Unavailable;
 use crate::daemon::state::replaced_files;

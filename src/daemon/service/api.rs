@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use vipd_core::commands::requests::decisions::{DecisionReport, DecisionRequest};
-use vipd_core::commands::rollout::history::{self, EarlierFile};
-use vipd_core::monitoring::hook::State;
-use vipd_core::monitoring::message;
-use vipd_core::monitoring::status::{Condition, Status};
-use vipd_core::node::event::drain::LONGEST_IN_SHUTDOWN;
+use vipd_data::event::drain::LONGEST_IN_SHUTDOWN;
+use vipd_data::message;
+use vipd_data::status::{Condition, Status};
 use vipd_formats::config::edit::Edit;
 use vipd_formats::types::Instant;
 use vipd_linux::state::events::{self, EventLog};
+use vipd_operations::hook::State;
+use vipd_operations::requests::decisions::{DecisionReport, DecisionRequest};
+use vipd_operations::rollout::history::{self, EarlierFile};
 
 use crate::api::{
     ApplyReport, ApplyRequest, Backend, Connections, Departure, FenceOrder, FileOfHost, HookReport,

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
-use vipd_core::commands::rollout::Rollout;
 use vipd_linux::net::vrf::Vrfs;
 use vipd_linux::system::notify;
+use vipd_operations::rollout::Rollout;
 
 use crate::api::server::Server;
 use crate::api::web;

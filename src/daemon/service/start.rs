@@ -6,8 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
-use vipd_core::commands::rollout::host::InForce;
-use vipd_core::node::event::Resume;
+use vipd_data::event::Resume;
 use vipd_formats::config::Config;
 use vipd_formats::types::{GateId, Incarnation};
 use vipd_linux::net::worker::Gatekeeper;
@@ -15,6 +14,7 @@ use vipd_linux::state::membership::Membership;
 use vipd_linux::state::name_list::NameList;
 use vipd_linux::state::{history, lease_trace, power, vote_store};
 use vipd_linux::system::{image, random};
+use vipd_operations::rollout::host::InForce;
 
 use crate::api::access::Access;
 use crate::api::server::Server;

@@ -5,16 +5,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use vipd_core::commands::requests::decisions::{DecisionReport, DecisionRequest, decision_order};
-use vipd_core::monitoring::message;
-use vipd_core::monitoring::status::Condition;
-use vipd_core::node::event::decisions::Decision;
-use vipd_core::node::event::{AllDecisions, Resume};
+use vipd_data::event::decisions::Decision;
+use vipd_data::event::{AllDecisions, Resume};
+use vipd_data::message;
+use vipd_data::status::Condition;
 use vipd_formats::config::Config;
 use vipd_formats::types::Instant;
 use vipd_linux::lock;
 use vipd_linux::state::decisions::{self, DecisionFile};
 use vipd_linux::system::clock;
+use vipd_operations::requests::decisions::{DecisionReport, DecisionRequest, decision_order};
 
 use crate::api::ReloadError;
 use crate::daemon::mailbox::inbox::Inbox;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use vipd_core::monitoring::message;
-use vipd_core::monitoring::status::{Condition, Status};
+use vipd_data::message;
+use vipd_data::status::{Condition, Status};
 use vipd_formats::config::{self, Config, Member};
 use vipd_formats::types::Instant;
 use vipd_formats::wire::peer::{KeyId, Keyring};
@@ -247,7 +247,7 @@ fn next_start(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use vipd_core::monitoring::status::Severity;
+    use vipd_data::status::Severity;
 
     const FILE: &str = "
         [[node]]\nname = \"hap1\"\naddress = \"192.168.34.132\"

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use vipd_core::monitoring::status::Condition;
+use vipd_data::status::Condition;
 
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::setup::instance::Instance;

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use jiff::Timestamp;
-use vipd_core::monitoring::message::{self, Name};
-use vipd_core::monitoring::status::Condition;
-use vipd_core::node::event::leased::Leased;
-use vipd_core::node::event::{NodePower, ProxyFailures, Resume};
+use vipd_data::event::leased::Leased;
+use vipd_data::event::{NodePower, ProxyFailures, Resume};
+use vipd_data::message::{self, Name};
+use vipd_data::status::Condition;
 use vipd_linux::lock;
 use vipd_linux::state::events::Record;
 use vipd_linux::state::failures::{FailureFile, Moment};

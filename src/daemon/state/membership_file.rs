@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use vipd_core::lease::votes::record::StoredRecord;
-use vipd_core::monitoring::message::{self, Words};
-use vipd_core::monitoring::status::Condition;
-use vipd_core::node::event::{Action, Event};
+use vipd_data::event::{Action, Event};
+use vipd_data::message::{self, Words};
+use vipd_data::status::Condition;
+use vipd_data::votes::stored::StoredRecord;
 use vipd_linux::lock;
 use vipd_linux::state::membership::{Membership, MembershipRecord};
 

@@ -4,10 +4,10 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use vipd_core::commands::rollout::history::{KEPT, Replaced};
 use vipd_linux::state::durable;
 use vipd_linux::state::stored::{self, Shape, StoredFile};
 use vipd_linux::system::file;
+use vipd_operations::rollout::history::{KEPT, Replaced};
 
 use crate::setup::waiting::blocking;
 

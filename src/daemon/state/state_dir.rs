@@ -8,10 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use vipd_core::commands::rollout::file::Applied;
-use vipd_core::monitoring::message::{Purpose, Stored, Unused};
-use vipd_core::monitoring::status::{Condition, Note, Severity};
-use vipd_core::node::event::leased::Leased;
+use vipd_data::event::leased::Leased;
+use vipd_data::message::{Purpose, Stored, Unused};
+use vipd_data::status::{Condition, Note, Severity};
 use vipd_formats::config;
 use vipd_linux::state::stored::{
     self, Flaw, Found, Shape, StoredFile, conversion, copies, directory,
@@ -21,6 +20,7 @@ use vipd_linux::state::{
 };
 use vipd_linux::system::clock;
 use vipd_linux::{fence, lock};
+use vipd_operations::rollout::file::Applied;
 
 use crate::setup::options::REMOVED_FILE;
 

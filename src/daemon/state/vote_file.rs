@@ -7,8 +7,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use vipd_core::monitoring::message::{self, Words};
-use vipd_core::monitoring::status::Condition;
+use vipd_data::message::{self, Words};
+use vipd_data::status::Condition;
 use vipd_formats::backoff::Backoff;
 use vipd_formats::config::Config;
 use vipd_formats::types::Instant;

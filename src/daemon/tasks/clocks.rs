@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
-use vipd_core::monitoring::message;
-use vipd_core::monitoring::status::Note;
+use vipd_data::message;
+use vipd_data::status::Note;
 use vipd_linux::system::clock;
 use vipd_linux::system::timekeeping::{self, Reading};
 

@@ -7,10 +7,8 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
-use vipd_core::node::event::Event;
-use vipd_core::node::event::drain::{
-    ConnectionCount, CountRequest, DrainEvent, LISTEN_TIME, LocalUse,
-};
+use vipd_data::event::Event;
+use vipd_data::event::drain::{ConnectionCount, CountRequest, DrainEvent, LISTEN_TIME, LocalUse};
 use vipd_formats::types::{GroupId, IfIndex};
 use vipd_formats::wire::peer::connections::Connection;
 use vipd_linux::net::{cards, conntrack, sockdiag, test_frames};

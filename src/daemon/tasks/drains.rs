@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use vipd_core::commands::requests::drain::{Departure, DrainPlan, DrainRefusal, plan_drains};
-use vipd_core::monitoring::message;
-use vipd_core::monitoring::status::Note;
-use vipd_core::node::event::Event;
-use vipd_core::node::event::drain::{DrainEvent, DrainPhase, DrainStatus};
+use vipd_data::event::Event;
+use vipd_data::event::drain::{DrainEvent, DrainPhase, DrainStatus};
+use vipd_data::message;
+use vipd_data::status::Note;
 use vipd_linux::system::{clock, random};
+use vipd_operations::requests::drain::{Departure, DrainPlan, DrainRefusal, plan_drains};
 
 use crate::api::ReloadError;
 use crate::daemon::mailbox::messages::Input;

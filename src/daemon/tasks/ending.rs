@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot};
-use vipd_core::commands::requests::decisions::groups_left_unserved;
-use vipd_core::node::event::Event;
-use vipd_core::node::event::decisions::About;
+use vipd_data::event::Event;
+use vipd_data::event::decisions::About;
 use vipd_linux::net::sockdiag;
 use vipd_linux::system::notify;
+use vipd_operations::requests::decisions::groups_left_unserved;
 
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use vipd_core::monitoring::status::Note;
+use vipd_data::status::Note;
 use vipd_linux::lock;
 use vipd_linux::state::events::{EventLog, Limiter, Record};
 

@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::sync::Notify;
-use vipd_core::commands::requests::fencing::{FenceOrder, check_fence};
-use vipd_core::monitoring::message;
-use vipd_core::monitoring::status::{Answer, Condition, Note, Status};
-use vipd_core::node::event::fencing::FenceReason;
-use vipd_core::node::event::{Event, FenceEvent, Power};
+use vipd_data::event::fencing::FenceReason;
+use vipd_data::event::{Event, FenceEvent, Power};
+use vipd_data::message;
+use vipd_data::status::{Answer, Condition, Note, Status};
 use vipd_formats::config::{Config, Device};
 use vipd_formats::types::{DeviceIx, VoterIx};
 use vipd_linux::check::gateway;
@@ -19,6 +18,7 @@ use vipd_linux::fence::times::Times;
 use vipd_linux::fence::{Agents, Outcome, Verb};
 use vipd_linux::lock;
 use vipd_linux::system::clock;
+use vipd_operations::requests::fencing::{FenceOrder, check_fence};
 
 use crate::api::ReloadError;
 use crate::api::client::STATUS_LIMIT;
@@ -91,7 +91,7 @@ impl Fencing {
         }
     }
 
-    /// Begins an [`Action::Fence`](vipd_core::node::event::Action::Fence) for a device of the node
+    /// Begins an [`Action::Fence`](vipd_data::event::Action::Fence) for a device of the node
     /// `victim`. With `check_gateway`, this host must reach its gateway to switch anything off.
     pub(crate) fn begin(
         self: &Arc<Self>,

@@ -11,18 +11,18 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use tokio::sync::{Semaphore, watch};
-use vipd_core::monitoring::alerts;
-use vipd_core::monitoring::hook::call::{Call, CallContext, call};
-use vipd_core::monitoring::hook::{EventKind, HookEvent, HookStates, State};
-use vipd_core::monitoring::message;
-use vipd_core::monitoring::status::{Condition, HookCall, HookStatus, Name, Note};
-use vipd_core::monitoring::verdict::Now;
+use vipd_data::message;
+use vipd_data::status::{Condition, HookCall, HookStatus, Name, Note};
 use vipd_formats::config::{Config, Hook, HookKind};
 use vipd_formats::types::Instant;
 use vipd_formats::wire::text::without_mark;
 use vipd_linux::hook::{self, Outcome, Post, Script};
 use vipd_linux::state::events::EventLog;
 use vipd_linux::system::clock;
+use vipd_operations::alerts;
+use vipd_operations::hook::call::{Call, CallContext, call};
+use vipd_operations::hook::{EventKind, HookEvent, HookStates, State};
+use vipd_operations::verdict::Now;
 use zeroize::Zeroizing;
 
 use crate::api::{HookReport, LONGEST_WAIT};

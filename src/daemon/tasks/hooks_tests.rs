@@ -2,7 +2,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
-use vipd_core::monitoring::status::Severity;
+use vipd_data::status::Severity;
 
 use super::*;
 

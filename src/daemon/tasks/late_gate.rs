@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use vipd_core::node::event::Event;
+use vipd_data::event::Event;
 use vipd_formats::backoff::Backoff;
 use vipd_formats::types::GateId;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
-use vipd_core::node::event::{CLIENT_WATCH_TIME, Event, ProbeEvent};
+use vipd_data::event::{CLIENT_WATCH_TIME, Event, ProbeEvent};
 use vipd_formats::config::{Config, Proxy};
 use vipd_formats::types::{GroupId, IfIndex};
 use vipd_linux::check::gateway;

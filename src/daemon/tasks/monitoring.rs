@@ -4,14 +4,14 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::join_all;
-use vipd_core::monitoring::alerts::{INTERVAL, LAST_WORDS_TIME, Monitor};
-use vipd_core::monitoring::status::{Note, Status};
-use vipd_core::node::event::Event;
+use vipd_data::event::Event;
+use vipd_data::status::{Note, Status};
 use vipd_formats::config::Config;
 use vipd_linux::lock;
 use vipd_linux::net::local;
 use vipd_linux::state::name_list::NameList;
 use vipd_linux::system::clock;
+use vipd_operations::alerts::{INTERVAL, LAST_WORDS_TIME, Monitor};
 
 use crate::daemon::mailbox::inbox::Inbox;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use vipd_core::commands::requests::moving::{check_drill, check_move, describe_failure};
-use vipd_core::node::event::Event;
+use vipd_data::event::Event;
 use vipd_formats::types::VoterIx;
+use vipd_operations::requests::moving::{check_drill, check_move, describe_failure};
 
 use crate::api::{MoveReport, ReloadError};
 use crate::daemon::mailbox::inbox::Inbox;

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
-use vipd_core::node::event::Event;
-use vipd_core::node::event::reach::{AgentCall, BgpConnection, BgpEvent, BgpOrder};
+use vipd_data::event::Event;
+use vipd_data::event::reach::{AgentCall, BgpConnection, BgpEvent, BgpOrder};
 use vipd_formats::config::Config;
 use vipd_linux::fence::Agents;
 use vipd_linux::{attach, bgp};

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use vipd_core::monitoring::message;
-use vipd_core::monitoring::status::Condition;
+use vipd_data::message;
+use vipd_data::status::Condition;
 use vipd_formats::config::{Config, ProxyKind, Run};
 use vipd_linux::lock;
 use vipd_linux::process::root::list::List;

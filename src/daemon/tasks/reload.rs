@@ -6,16 +6,16 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use tokio::sync::{Mutex, watch};
-use vipd_core::commands::requests::reloading::{check_keys, check_reload};
-use vipd_core::commands::rollout::history::Replaced;
-use vipd_core::commands::rollout::host::InForce;
-use vipd_core::commands::rollout::plan::divided_group;
-use vipd_core::monitoring::message;
-use vipd_core::monitoring::status::{Condition, Severity, Status};
+use vipd_data::message;
+use vipd_data::status::{Condition, Severity, Status};
 use vipd_formats::config::{self, Config};
 use vipd_formats::types::Instant;
 use vipd_linux::lock;
 use vipd_linux::system::{clock, notify, time_zone};
+use vipd_operations::requests::reloading::{check_keys, check_reload};
+use vipd_operations::rollout::history::Replaced;
+use vipd_operations::rollout::host::InForce;
+use vipd_operations::rollout::plan::divided_group;
 
 use crate::api::web::Listen;
 use crate::api::{ReloadError, ReloadReport};

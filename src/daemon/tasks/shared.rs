@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use vipd_core::commands::rollout::host::InForce;
 use vipd_formats::config::Config;
+use vipd_operations::rollout::host::InForce;
 
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::setup::options::Options;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use vipd_core::monitoring::message;
-use vipd_core::monitoring::status::Note;
+use vipd_data::message;
+use vipd_data::status::Note;
 use vipd_formats::config::{Config, Sessions};
 use vipd_formats::types::{Instant, VoterIx};
 use vipd_linux::client::sessions::{self, Failed};
@@ -79,7 +79,7 @@ fn report(at: Instant, node: &str, all: &[(SocketAddr, Result<u64, String>)]) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use vipd_core::monitoring::status::Severity;
+    use vipd_data::status::Severity;
 
     #[test]
     fn the_report_names_every_server() {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use tokio::sync::{oneshot, watch};
-use vipd_core::monitoring::message;
-use vipd_core::monitoring::status::{Note, WatchdogStatus};
+use vipd_data::message;
+use vipd_data::status::{Note, WatchdogStatus};
 use vipd_formats::config;
 use vipd_linux::state::reset_reason;
 use vipd_linux::system::watchdog::{self, Watchdog as Device};

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use vipd_core::monitoring::message::Name;
-use vipd_core::node::event::{Action, Event, ProxyEvent, UnitJob};
+use vipd_data::event::{Action, Event, ProxyEvent, UnitJob};
+use vipd_data::message::Name;
 use vipd_formats::config::Config;
 use vipd_formats::types::GroupId;
 use vipd_linux::proxy::Supervisor;

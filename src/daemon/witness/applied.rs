@@ -1,15 +1,15 @@
-//! The disk and the network of a witness, as the [rollout](vipd_core::commands::rollout::witness) sees them.
+//! The disk and the network of a witness, as the [rollout](vipd_operations::rollout::witness) sees them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use vipd_core::commands::rollout::file::{Applied, Contact};
-use vipd_core::commands::rollout::host::Host;
-use vipd_core::commands::rollout::witness::stored_instead;
 use vipd_formats::config::Config;
 use vipd_linux::net::vrf::Vrfs;
 use vipd_linux::state::stored;
+use vipd_operations::rollout::file::{Applied, Contact};
+use vipd_operations::rollout::host::Host;
+use vipd_operations::rollout::witness::stored_instead;
 
 use crate::daemon::rollout::exchange::{exchange, read_applied, store_applied, written};
 use crate::daemon::state::state_dir::APPLIED_ON_WITNESS;

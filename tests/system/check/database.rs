@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use nix::sys::signal::Signal;
-use vipd_core::monitoring::status::NodeCheck;
+use vipd_data::status::NodeCheck;
 use vipd_formats::config::{Http, Postgresql, Probe, ServerRole};
 use vipd_linux::check::Prober;
 

@@ -2,7 +2,7 @@
 
 use std::net::{TcpListener, TcpStream};
 
-use vipd_core::node::event::drain::{DrainAddress, Forward};
+use vipd_data::event::drain::{DrainAddress, Forward};
 use vipd_formats::types::Mac;
 
 use super::frames::{

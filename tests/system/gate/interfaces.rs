@@ -237,7 +237,7 @@ fn a_packet_in_a_tunnel_does_not_pass_as_the_frame_that_it_resembles() {
     packet[20..24].copy_from_slice(&[0, 0, 64, 6]);
     packet[30..34].copy_from_slice(&VIP4.octets());
     let address =
-        vipd_core::node::event::drain::DrainAddress { ip: VIP4.into(), own: None, forward: None };
+        vipd_data::event::drain::DrainAddress { ip: VIP4.into(), own: None, forward: None };
     gate.drains().open_until(&address, 1, clock::boot() + LONG).unwrap();
     slots.set_has_drain(slot, true);
     tunnel.write_all(&packet).unwrap();

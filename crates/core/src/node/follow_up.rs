@@ -2,14 +2,15 @@
 //!
 //! Each phase works on the groups that are `touched`, and widens that if it has changed others.
 
+use vipd_data::event::Action;
+use vipd_data::event::range::{EVERY_GROUP, GroupRange, within};
 use vipd_formats::types::Instant;
 
-use crate::commands::moves;
-use crate::node::event::Action;
-use crate::node::event::range::{EVERY_GROUP, GroupRange, within};
-use crate::node::host::presence;
+use crate::controllers::commands::moves;
+use crate::controllers::proxy_failures;
+use crate::host::presence;
 
-use super::{Node, proxy_failures};
+use super::Node;
 
 impl Node {
     /// Applies the consequences of an event to the groups that it may have changed.

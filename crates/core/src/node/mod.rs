@@ -1,18 +1,25 @@
 //! Routes each event to a component, and runs the follow-ups in one order. Whatever involves several
 //! components stands here; no component changes another one.
 
-pub(crate) mod affinity;
-pub mod event;
 mod follow_up;
-pub(crate) mod group;
-pub(crate) mod host;
-pub(crate) mod out;
-mod proxy_failures;
-pub(crate) mod stop;
+pub mod tracer;
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use vipd_data::event::check::CheckResult;
+use vipd_data::event::drain::DrainEvent;
+use vipd_data::event::fencing::FenceEffect;
+use vipd_data::event::range::{EVERY_GROUP, GroupRange, range_of, within};
+use vipd_data::event::reach::AgentAnswer;
+use vipd_data::event::{
+    Action, AllDecisions, BootMemory, Event, Failure, FenceEvent, Flaws, ProbeEvent, ProxyEvent,
+    Resume, Secrets, Task,
+};
+use vipd_data::message::{self, ResetReason};
+use vipd_data::status::Status;
+use vipd_data::votes::list::AddressList;
+use vipd_data::votes::stored::StoredVote;
 use vipd_formats::config::{self, Change, Config, Proxy, Transport};
 use vipd_formats::types::{
     Family, FilePlace, GateId, GroupId, IfIndex, Instant, Mac, Priority, VoterIx,
@@ -22,51 +29,39 @@ use vipd_formats::wire::peer::record::Record;
 use vipd_formats::wire::peer::{Entry, Head, Message, Payload};
 use vipd_formats::wire::vrrp::{MULTICAST_V4, MULTICAST_V6};
 
-use crate::addresses::bgp::Speaker;
-use crate::addresses::cloud::Attachments;
-use crate::addresses::interfaces;
-use crate::addresses::kernel::Kernel;
-use crate::addresses::links::arp::ArpBudget;
-use crate::addresses::move_watch::MoveWatch;
-use crate::addresses::routes::Routing;
-use crate::commands::decisions::{self, Operator};
-use crate::commands::moves;
-use crate::connections::stale_sessions::StaleSessions;
-use crate::drain::{self, Drains};
-use crate::fencing::self_fence::SelfFence;
-use crate::fencing::{self, Fencing};
-use crate::health::check::{CheckResult, CheckState};
-use crate::health::client_probe::ClientProbe;
-use crate::health::handover::Restraints;
-use crate::health::peers::PeerHealth;
-use crate::lease::groups::gate_state::GateState;
-use crate::lease::groups::group_leases::{self, GroupLeases};
-use crate::lease::groups::loan::Loan;
-use crate::lease::groups::refused::RefusedVoters;
-use crate::lease::groups::safety_change::{self, SafetyChange};
-use crate::lease::votes::list::AddressList;
-use crate::lease::votes::stored::StoredVote;
-use crate::lease::{LONGEST_ISOLATION, Lease, PlainRole, Verdict};
-use crate::monitoring::hiccups::Hiccups;
-use crate::monitoring::holders::Holders;
-use crate::monitoring::message::{self, ResetReason};
-use crate::monitoring::notices::Notices;
-use crate::monitoring::report::snapshot::View;
-use crate::monitoring::status::Status;
-use crate::node::affinity::Affinity;
-use crate::node::event::drain::DrainEvent;
-use crate::node::event::fencing::FenceEffect;
-use crate::node::event::range::{EVERY_GROUP, GroupRange, range_of, within};
-use crate::node::event::reach::AgentAnswer;
-use crate::node::event::{
-    Action, AllDecisions, BootMemory, Event, Failure, FenceEvent, Flaws, ProbeEvent, ProxyEvent,
-    Resume, Secrets, Task,
-};
-use crate::node::group::Group;
-use crate::node::host::{Host, presence};
-use crate::node::stop::Lifecycle;
-use crate::pair::channel::Pairs;
-use crate::vrrp::receive::{self, Receiver};
+use crate::controllers::affinity::Affinity;
+use crate::controllers::bgp::Speaker;
+use crate::controllers::client_probe::ClientProbe;
+use crate::controllers::cloud::Attachments;
+use crate::controllers::commands::decisions::{self, Operator};
+use crate::controllers::commands::moves;
+use crate::controllers::drain::{self, Drains};
+use crate::controllers::fencing::self_fence::SelfFence;
+use crate::controllers::fencing::{self, Fencing};
+use crate::controllers::health::PeerHealth;
+use crate::controllers::hiccups::Hiccups;
+use crate::controllers::holders::Holders;
+use crate::controllers::kernel::Kernel;
+use crate::controllers::lease::gate_state::GateState;
+use crate::controllers::lease::group_leases::{self, GroupLeases};
+use crate::controllers::lease::loan::Loan;
+use crate::controllers::lease::refused::RefusedVoters;
+use crate::controllers::lease::safety_change::{self, SafetyChange};
+use crate::controllers::move_watch::MoveWatch;
+use crate::controllers::notices::Notices;
+use crate::controllers::pairs::Pairs;
+use crate::controllers::proxy_failures;
+use crate::controllers::receive::{self, Receiver};
+use crate::controllers::routes::Routing;
+use crate::controllers::stale_sessions::StaleSessions;
+use crate::controllers::stop::Lifecycle;
+use crate::group::{self, Group};
+use crate::host::{Host, interfaces, presence};
+use crate::parts::addresses::links::arp::ArpBudget;
+use crate::parts::health::check::CheckState;
+use crate::parts::health::handover::Restraints;
+use crate::parts::lease::{LONGEST_ISOLATION, Lease, PlainRole, Verdict};
+use crate::report::snapshot::View;
 
 /// Verdicts for one group in one step: at most it wins the lease and gives it up again at once.
 const MAX_VERDICTS: usize = 3;

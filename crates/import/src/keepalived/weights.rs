@@ -4,8 +4,8 @@
 
 use std::cmp::Reverse;
 
-use vipd_core::health::rank::Rank;
-use vipd_core::health::takeover::TakeoverPolicy;
+use vipd_core::parts::health::takeover::TakeoverPolicy;
+use vipd_data::status::rank::Rank;
 use vipd_formats::types::Priority;
 
 use crate::notes::Notes;

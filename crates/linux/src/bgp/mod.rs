@@ -13,7 +13,7 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use vipd_core::node::event::reach::BgpEvent;
+use vipd_data::event::reach::BgpEvent;
 use vipd_formats::config::BgpPeer;
 use vipd_formats::types::Instant;
 use vipd_formats::wire::bgp::{self, Message};

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
-use vipd_core::health::progress::{Clues, Sign};
+use vipd_data::progress::{Clues, Sign};
 use vipd_formats::wire::haproxy::{
     Server, State, has_backend, lost_backends, servers, working_backends,
 };

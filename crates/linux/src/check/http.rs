@@ -10,7 +10,7 @@ use hyper::body::{Body as _, Bytes, Incoming};
 use hyper::header::{CONNECTION, HOST, LOCATION, USER_AGENT};
 use hyper::http::uri::Scheme;
 use hyper::{Method, Request, Response, StatusCode, Uri};
-use vipd_core::health::progress::{Clues, Sign};
+use vipd_data::progress::{Clues, Sign};
 use vipd_formats::config;
 
 use crate::client::http::{Url, ask};

@@ -33,7 +33,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::task::JoinHandle;
 use tokio::time::{Sleep, sleep};
-use vipd_core::health::progress::{Clues, Watched};
+use vipd_data::progress::{Clues, Watched};
 use vipd_formats::config::{Check, Config, Effect, Probe, TlsClient, without_secrets};
 
 use crate::client::tls;

@@ -4,7 +4,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use vipd_core::health::progress::{Design, Listener, Look, Progress, Watched};
+use vipd_data::progress::{Design, Listener, Look, Progress, Watched};
 use vipd_formats::config::{Product, lint};
 
 use crate::net::{local, sockdiag};

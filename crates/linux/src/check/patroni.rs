@@ -10,7 +10,7 @@ use std::time::Duration;
 use hyper::{Method, StatusCode};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use vipd_core::health::progress::{Clues, Sign};
+use vipd_data::progress::{Clues, Sign};
 use vipd_formats::config::{self, TlsClient};
 use vipd_formats::types::Instant;
 

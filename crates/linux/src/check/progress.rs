@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
-use vipd_core::health::progress::{Clues, Finding, Grace, Look, Sign, Times, Watched};
+use vipd_data::progress::{Clues, Finding, Grace, Look, Sign, Times, Watched};
 use vipd_formats::config::UnitProgress;
 use vipd_formats::types::Instant;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use vipd_core::health::progress::{Clues, Finding, Grace, Progress, Side, Sign, Watched};
+use vipd_data::progress::{Clues, Finding, Grace, Progress, Side, Sign, Watched};
 use vipd_formats::config::{Check, Effect, Probe, Product};
 
 use crate::net::local;

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use vipd_core::health::progress::{Clues, Sign};
+use vipd_data::progress::{Clues, Sign};
 
 use crate::client::dial::reset_on_close;
 

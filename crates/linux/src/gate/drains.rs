@@ -4,7 +4,7 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use vipd_core::node::event::drain::DrainAddress;
+use vipd_data::event::drain::DrainAddress;
 use vipd_formats::types::Instant;
 
 use super::bpf::Map;

@@ -12,7 +12,7 @@ use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::time::Duration;
 
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
-use vipd_core::node::event::ProbeEvent;
+use vipd_data::event::ProbeEvent;
 use vipd_formats::types::{IfIndex, Instant};
 use vipd_formats::wire::client_probe::{self, Answer, Cookie};
 

@@ -16,7 +16,7 @@ use socket2::SockRef;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
-use vipd_core::commands::rollout::file::KEY_REFUSED;
+use vipd_data::message::KEY_REFUSED;
 use vipd_formats::types::IfIndex;
 use vipd_formats::wire::peer::{KeyId, TransferKey};
 use zeroize::Zeroizing;

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use socket2::Socket;
-use vipd_core::node::event::KernelAddress;
+use vipd_data::event::KernelAddress;
 use vipd_formats::config::Net;
 use vipd_formats::types::IfIndex;
 

@@ -10,8 +10,8 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use vipd_core::monitoring::status::GateStatus;
-use vipd_core::node::event::{Failure, PortSpec, Task};
+use vipd_data::event::{Failure, PortSpec, Task};
+use vipd_data::status::GateStatus;
 use vipd_formats::config::Config;
 use vipd_formats::types::{GroupId, Instant};
 use vipd_formats::wire::peer::connections::Connection;
@@ -432,7 +432,7 @@ fn change(task: &Task) -> Option<Change<'_>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use vipd_core::node::event::AddressSpec;
+    use vipd_data::event::AddressSpec;
     use vipd_formats::types::IfIndex;
 
     fn add(slot: u16) -> Task {

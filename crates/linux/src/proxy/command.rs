@@ -15,7 +15,7 @@ use rustix::process::Signal;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 use tokio::task::JoinHandle;
-use vipd_core::node::event::{ProxyEvent, ProxyNotice};
+use vipd_data::event::{ProxyEvent, ProxyNotice};
 use vipd_formats::config::without_secrets;
 use vipd_formats::types::GroupId;
 

@@ -26,7 +26,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
-use vipd_core::node::event::{ProxyEvent, ProxyOrder};
+use vipd_data::event::{ProxyEvent, ProxyOrder};
 use vipd_formats::config::{Proxy, ProxyKind, Run};
 use vipd_formats::types::GroupId;
 

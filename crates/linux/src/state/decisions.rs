@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use vipd_core::node::event::decisions::{Decision, MAX_DECISIONS};
+use vipd_data::event::decisions::{Decision, MAX_DECISIONS};
 
 use super::durable;
 use super::stored::{self, Shape, StoredFile};
@@ -78,7 +78,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use vipd_core::node::event::decisions::{About, Text};
+    use vipd_data::event::decisions::{About, Text};
     use vipd_formats::types::VoterIx;
 
     const HOUR: Duration = Duration::from_hours(1);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-use vipd_core::monitoring::status::{Name, Note, Severity};
+use vipd_data::status::{Name, Note, Severity};
 use vipd_formats::types::Instant;
 
 /// How many events are kept.

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use vipd_core::node::event::{MAX_FAILURES, ProxyFailures};
+use vipd_data::event::{MAX_FAILURES, ProxyFailures};
 use vipd_formats::types::Instant;
 
 use super::durable;

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use vipd_core::monitoring::status::Name;
-use vipd_core::monitoring::status::moves::PastMove;
-use vipd_core::node::event::PastFencing;
+use vipd_data::event::PastFencing;
+use vipd_data::status::Name;
+use vipd_data::status::moves::PastMove;
 
 use super::durable;
 use super::events::Record;
@@ -148,7 +148,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use vipd_core::monitoring::status::{Note, Severity};
+    use vipd_data::status::{Note, Severity};
     use vipd_formats::types::Instant;
 
     fn record(id: u64) -> Record {

@@ -8,7 +8,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use vipd_core::lease::audit::{Entry, Line};
+use vipd_data::votes::trace::{Entry, Line};
 use vipd_formats::types::GateId;
 
 use crate::system::{clock, file};

@@ -16,7 +16,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use vipd_core::lease::votes::record::StoredRecord;
+use vipd_data::votes::stored::StoredRecord;
 
 use crate::system::{file, random};
 

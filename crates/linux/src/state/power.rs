@@ -6,7 +6,7 @@ use std::path::Path;
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
-use vipd_core::node::event::NodePower;
+use vipd_data::event::NodePower;
 use vipd_formats::wire::peer::power::Wanted;
 
 use super::durable;

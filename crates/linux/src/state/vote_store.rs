@@ -24,9 +24,9 @@ use std::ptr::NonNull;
 use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use sha2::{Digest as _, Sha256};
-use vipd_core::lease::votes::list::AddressList;
-use vipd_core::lease::votes::stored::{StoredVote, without_holders};
-use vipd_core::lease::votes::voter::Grant;
+use vipd_data::votes::list::AddressList;
+use vipd_data::votes::stored::Grant;
+use vipd_data::votes::stored::{StoredVote, without_holders};
 use vipd_formats::types::{GateId, Instant, ListId, VoterIx, Voters};
 
 use crate::system::file;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::reboot::{RebootMode, reboot};
-use vipd_core::monitoring::status::WatchdogStatus;
+use vipd_data::status::WatchdogStatus;
 
 /// `struct watchdog_info`
 #[repr(C)]

@@ -10,8 +10,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use stateright::{Model, Property};
-use vipd_core::lease::votes::record::{Agreement, Output, StoredRecord};
-use vipd_core::lease::{Lease, Setup};
+use vipd_core::parts::lease::votes::record::{Agreement, Output};
+use vipd_core::parts::lease::{Lease, Setup};
+use vipd_data::votes::stored::StoredRecord;
 use vipd_formats::types::{Digest, Incarnation, Instant, NameId, VoterIx, Voters};
 use vipd_formats::wire::peer::record::{LeaseTimes, Record, VoterId};
 

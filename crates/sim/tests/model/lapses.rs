@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use stateright::{Model, Property};
-use vipd_core::health::rank::Rank;
-use vipd_core::lease::{Candidate, Lease, Setup, Suspension, Verdict};
-use vipd_core::node::event::Action;
+use vipd_core::parts::lease::{Candidate, Lease, Setup, Suspension, Verdict};
+use vipd_data::event::Action;
+use vipd_data::status::rank::Rank;
 use vipd_formats::types::{FilePlace, GateId, Incarnation, Instant, Priority, VoterIx};
 use vipd_formats::wire::peer::{Entry, Message, Payload};
 

@@ -11,13 +11,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use stateright::{Model, Property};
-use vipd_core::health::rank::Rank;
-use vipd_core::health::takeover::TakeoverPolicy;
-use vipd_core::lease::votes::list::AddressList;
-use vipd_core::lease::votes::record::StoredRecord;
-use vipd_core::lease::votes::stored::{OpenGate, StoredVote, without_holders};
-use vipd_core::lease::{Candidate, Lease, LeaseKey, Setup, Transition, Verdict};
-use vipd_core::node::event::Action;
+use vipd_core::parts::health::takeover::TakeoverPolicy;
+use vipd_core::parts::lease::{Candidate, Lease, LeaseKey, Setup, Transition, Verdict};
+use vipd_data::event::Action;
+use vipd_data::status::rank::Rank;
+use vipd_data::votes::list::AddressList;
+use vipd_data::votes::stored::StoredRecord;
+use vipd_data::votes::stored::{OpenGate, StoredVote, without_holders};
 use vipd_formats::config;
 use vipd_formats::types::{
     Digest, FilePlace, GateId, GroupId, Incarnation, Instant, ListId, NameId, Priority, VoterIx,

@@ -33,7 +33,7 @@ use std::time::Duration;
 
 use mutants::{AnyScene, Mutant, Row};
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
-use vipd_core::lease::votes::holder::Holder;
+use vipd_core::parts::lease::votes::holder::Holder;
 use vipd_formats::types::{Instant, VoterIx, Voters};
 
 /// The number of states after which the search of a scene stops.

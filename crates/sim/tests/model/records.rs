@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use stateright::{Model, Property};
-use vipd_core::lease::votes::record::{Agreement, Output, StoredRecord};
+use vipd_core::parts::lease::votes::record::{Agreement, Output};
+use vipd_data::votes::stored::StoredRecord;
 use vipd_formats::types::NameId;
 use vipd_formats::wire::peer::record::{Record, RecordMessage, Step, VoterId};
 

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use stateright::{Model, Property};
-use vipd_core::lease::votes::holder::Holder;
-use vipd_core::lease::votes::voter::{VoteRequest, Voter};
+use vipd_core::parts::lease::votes::holder::Holder;
+use vipd_core::parts::lease::votes::voter::{VoteRequest, Voter};
 use vipd_formats::types::{GateId, Instant, VoterIx, Voters};
 
 use super::mutants::Mutant;

@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use stateright::{Model, Property};
-use vipd_core::lease::votes::holder::Holder;
-use vipd_core::lease::votes::voter::{Grant, VoteRequest, Voter};
+use vipd_core::parts::lease::votes::holder::Holder;
+use vipd_core::parts::lease::votes::voter::{VoteRequest, Voter};
+use vipd_data::votes::stored::Grant;
 use vipd_formats::types::{GateId, Instant, VoterIx, Voters};
 use vipd_formats::wire::peer::{Denial, Payload};
 

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use vipd_core::monitoring::status::{Cause, Severity};
-use vipd_core::node::event::decisions::{About, Topic};
-use vipd_core::node::event::{Event, ProbeEvent};
+use vipd_data::event::decisions::{About, Topic};
+use vipd_data::event::{Event, ProbeEvent};
+use vipd_data::status::{Cause, Severity};
 use vipd_formats::types::GroupId;
 use vipd_sim::client_network::Drops;
 use vipd_sim::world::{Fault, World, others};

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::monitoring::status::Cause;
-use vipd_core::node::event::decisions::{self, About, Text, Topic};
-use vipd_core::node::event::{Event, FenceEvent, ProxyEvent, ProxyOrder};
+use vipd_data::event::decisions::{self, About, Text, Topic};
+use vipd_data::event::{Event, FenceEvent, ProxyEvent, ProxyOrder};
+use vipd_data::status::Cause;
 use vipd_formats::config::{self, Config};
 use vipd_formats::types::{GateId, GroupId, VoterIx};
 use vipd_formats::wire::peer::moved::{Moved, Step, Taken};

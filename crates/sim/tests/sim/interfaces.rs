@@ -4,8 +4,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use vipd_core::monitoring::status::Role;
-use vipd_core::node::event::{Event, KernelAddress, Link};
+use vipd_data::event::{Event, KernelAddress, Link};
+use vipd_data::status::Role;
 use vipd_formats::types::{IfIndex, Mac};
 use vipd_sim::host::{ETH0, ETH1};
 use vipd_sim::parse;

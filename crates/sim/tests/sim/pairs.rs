@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use vipd_core::monitoring::status::{Cause, Severity};
-use vipd_core::node::event::Event;
+use vipd_data::event::Event;
+use vipd_data::status::{Cause, Severity};
 use vipd_formats::types::VoterIx;
 use vipd_sim::client_network::Drops;
 use vipd_sim::host::ETH0;

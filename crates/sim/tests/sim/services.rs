@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use vipd_core::health::check::CheckResult;
-use vipd_core::monitoring::status::Severity;
-use vipd_core::node::event::decisions::{About, Topic};
-use vipd_core::node::event::{Event, ProxyEvent, ProxyOrder, UnitJob};
+use vipd_data::event::check::CheckResult;
+use vipd_data::event::decisions::{About, Topic};
+use vipd_data::event::{Event, ProxyEvent, ProxyOrder, UnitJob};
+use vipd_data::status::Severity;
 use vipd_formats::types::{GroupId, Mac};
 use vipd_sim::host::ETH0;
 use vipd_sim::service::Overload;

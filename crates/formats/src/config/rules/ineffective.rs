@@ -69,7 +69,7 @@ fn role_without_requirement(file: &FileKeys, check: &CheckKeys, found: &mut Vec<
 }
 
 /// Finds weights that, all together, do not exceed the stickiness. This repeats the threshold of
-/// `TakeoverPolicy::advantage` in `health/takeover.rs`, which `config` may not use.
+/// `TakeoverPolicy::advantage` in `parts/health/takeover.rs`, which `config` may not use.
 fn scores(file: &FileKeys, group: &GroupKeys, found: &mut Vec<Diagnostic>) {
     let scores = |c: &&CheckKeys| c.effect.is(&EffectKind::Score);
     let scoring: Vec<_> =

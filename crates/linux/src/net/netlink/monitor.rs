@@ -10,7 +10,7 @@ use netlink_packet_route::address::AddressMessage;
 use netlink_packet_route::link::LinkMessage;
 use netlink_sys::SocketAddr;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use vipd_core::node::event::Event;
+use vipd_data::event::Event;
 
 use crate::system::clock;
 use crate::system::pacing::Pacer;

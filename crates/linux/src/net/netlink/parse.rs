@@ -2,8 +2,8 @@
 
 use netlink_packet_route::address::{AddressFlags, AddressHeader};
 use netlink_packet_route::link::LinkFlags;
-use vipd_core::node::event::routing::Entry;
-use vipd_core::node::event::{Event, KernelAddress, Link};
+use vipd_data::event::routing::Entry;
+use vipd_data::event::{Event, KernelAddress, Link};
 use vipd_formats::types::{IfIndex, Mac};
 
 use super::PROTO;

@@ -15,7 +15,7 @@ use netlink_packet_route::address::{
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use netlink_sys::protocols::NETLINK_ROUTE;
-use vipd_core::node::event::{AddressSpec, Event, Failure, KernelAddress, Link};
+use vipd_data::event::{AddressSpec, Event, Failure, KernelAddress, Link};
 use vipd_formats::config::Net;
 use vipd_formats::types::{IfIndex, Instant};
 

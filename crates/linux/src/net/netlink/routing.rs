@@ -11,8 +11,8 @@ use netlink_packet_route::route::{
 };
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
-use vipd_core::node::event::Failure;
-use vipd_core::node::event::routing::{Change, Entry, Present, Route, Rule};
+use vipd_data::event::Failure;
+use vipd_data::event::routing::{Change, Entry, Present, Route, Rule};
 use vipd_formats::config::{Net, RouteKind};
 use vipd_formats::types::{Family, IfIndex, Instant};
 

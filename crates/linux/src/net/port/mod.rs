@@ -18,7 +18,7 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 
 use socket2::Socket;
-use vipd_core::node::event::PortSpec;
+use vipd_data::event::PortSpec;
 use vipd_formats::types::{Family, IfIndex};
 use vipd_formats::wire::vrrp::Meta;
 

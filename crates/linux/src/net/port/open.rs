@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use nix::sys::socket::{setsockopt, sockopt};
 use socket2::{Domain, InterfaceIndexOrAddress, Protocol, SockFilter, Socket, Type};
-use vipd_core::node::event::PortSpec;
+use vipd_data::event::PortSpec;
 use vipd_formats::types::IfIndex;
 use vipd_formats::wire::vrrp::{HOPS, PROTOCOL};
 

@@ -5,7 +5,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use vipd_core::node::event::drain::LocalUse;
+use vipd_data::event::drain::LocalUse;
 
 use crate::net::{conntrack, containers, local};
 use crate::system::clock;

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
-use vipd_core::health::progress::{Connection, Listener, SAMPLE_SIZE, Side};
+use vipd_data::progress::{Connection, Listener, SAMPLE_SIZE, Side};
 
 use crate::net::netlink::attributes::{Bytes, attribute, u32_value};
 use crate::net::netlink::socket::NetlinkSocket;

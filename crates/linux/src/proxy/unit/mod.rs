@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, StreamExt as _};
-use vipd_core::node::event::{ProxyEvent, ProxyNotice, UnitJob};
+use vipd_data::event::{ProxyEvent, ProxyNotice, UnitJob};
 
 use crate::process::pidfd::{self, Pidfd};
 use crate::process::root::Verb;

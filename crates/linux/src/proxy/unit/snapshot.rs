@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use vipd_core::monitoring::status::Reported;
-use vipd_core::node::event::{ProxyEvent, ProxyNotice, UnitJob};
+use vipd_data::event::{ProxyEvent, ProxyNotice, UnitJob};
+use vipd_data::status::Reported;
 use vipd_formats::types::named;
 use zbus::{OwnedObjectPath, OwnedVariant};
 

@@ -8,8 +8,8 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
 use jiff::Timestamp;
-use vipd_core::monitoring::status::Name;
-use vipd_core::node::event::NodePower;
+use vipd_data::event::NodePower;
+use vipd_data::status::Name;
 use vipd_formats::wire::peer::power::{PowerGoal, Wanted};
 
 use crate::state::history::{self, History};
@@ -100,7 +100,7 @@ pub(crate) fn give_to_root(dir: &Path, config: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use vipd_core::monitoring::status::{Note, Severity};
+    use vipd_data::status::{Note, Severity};
     use vipd_formats::types::Instant;
 
     use super::*;

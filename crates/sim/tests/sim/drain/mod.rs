@@ -4,12 +4,12 @@ mod automatic;
 
 use std::time::Duration;
 
-use vipd_core::commands::requests::drain::{Departure, plan_drains};
-use vipd_core::monitoring::status::Severity;
-use vipd_core::node::event::Event;
-use vipd_core::node::event::decisions::About;
-use vipd_core::node::event::drain::{DrainEvent, DrainOrder, DrainPhase, DrainStatus};
+use vipd_data::event::Event;
+use vipd_data::event::decisions::About;
+use vipd_data::event::drain::{DrainEvent, DrainOrder, DrainPhase, DrainStatus};
+use vipd_data::status::Severity;
 use vipd_formats::types::{VoterIx, Voters};
+use vipd_operations::requests::drain::{Departure, plan_drains};
 use vipd_sim::world::{Fault, World};
 use vipd_sim::{order, parse, reload};
 

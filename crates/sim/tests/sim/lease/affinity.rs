@@ -1,7 +1,7 @@
 //! Groups with `sync` or `spread`.
 
-use vipd_core::node::event::Event;
-use vipd_core::node::event::decisions::About;
+use vipd_data::event::Event;
+use vipd_data::event::decisions::About;
 use vipd_formats::config::Config;
 use vipd_formats::types::{Priority, VoterIx};
 

@@ -1,6 +1,6 @@
 //! Hosts stop, crash and boot in any order, and sooner than they would lose their votes.
 
-use vipd_core::node::event::Event;
+use vipd_data::event::Event;
 
 use super::excuses::Excuse;
 use super::losses::{confirm_silent, expect_holder, running};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use vipd_core::health::check::CheckResult;
-use vipd_core::health::runs::Debounce;
-use vipd_core::node::event::Event;
+use vipd_core::parts::health::runs::Debounce;
+use vipd_data::event::Event;
+use vipd_data::event::check::CheckResult;
 use vipd_formats::config::{Check, Config, Effect, Probe};
 use vipd_formats::types::Instant;
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vipd_core::node::event::Event;
-use vipd_core::node::event::reach::{AgentAnswer, AgentCall, AgentVerb};
+use vipd_data::event::Event;
+use vipd_data::event::reach::{AgentAnswer, AgentCall, AgentVerb};
 
 use super::host::Arrival;
 use super::plan::{MS, Real};

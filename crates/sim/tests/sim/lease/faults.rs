@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::node::event::{Event, FenceEvent};
+use vipd_data::event::{Event, FenceEvent};
 use vipd_formats::config::Config;
 use vipd_formats::types::{GateId, GroupId, VoterIx};
 use vipd_sim::host::{Proxy, Stored, proxy_crash};

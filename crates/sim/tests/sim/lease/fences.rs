@@ -1,6 +1,6 @@
 //! Schedules of clusters whose groups need a proof that a lost holder no longer serves.
 
-use vipd_core::node::event::Event;
+use vipd_data::event::Event;
 use vipd_formats::config::Lease;
 
 use super::excuses::Excuse;

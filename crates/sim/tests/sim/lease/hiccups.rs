@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use vipd_core::lease::LONGEST_SUSPENSION;
-use vipd_core::monitoring::status::moves::Move;
-use vipd_core::monitoring::status::{Cause, Name, Status};
-use vipd_core::node::event::{Event, KernelAddress};
+use vipd_core::parts::lease::LONGEST_SUSPENSION;
+use vipd_data::event::{Event, KernelAddress};
+use vipd_data::status::moves::Move;
+use vipd_data::status::{Cause, Name, Status};
 use vipd_sim::host::ETH0;
 
 use super::plan::{MS, Mutant, Random, Real, Shape, nanos, own};

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use vipd_core::lease::votes::record::StoredRecord;
-use vipd_core::node::event::{Action, Event, Power, Task};
+use vipd_data::event::{Action, Event, Power, Task};
+use vipd_data::votes::stored::StoredRecord;
 use vipd_formats::config::{Config, Member};
 use vipd_formats::types::{DeviceIx, Instant};
 use vipd_formats::wire::peer::Message;

@@ -1,6 +1,6 @@
 //! Hosts are lost one after the other, an operator confirms that they are off, and they return.
 
-use vipd_core::node::event::{Event, FenceEvent};
+use vipd_data::event::{Event, FenceEvent};
 use vipd_formats::types::VoterIx;
 
 use super::host::Arrival;

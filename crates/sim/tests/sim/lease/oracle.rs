@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use vipd_core::lease::votes::list::AddressList;
-use vipd_core::lease::votes::stored::StoredVote;
+use vipd_data::votes::list::AddressList;
+use vipd_data::votes::stored::StoredVote;
 use vipd_formats::config::name_id;
 use vipd_formats::types::{GateId, GroupId, Instant, ListId, Priority, VoterIx};
 use vipd_formats::wire::peer::{Entry, Payload};

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use vipd_core::node::event::fencing::FenceReason;
-use vipd_core::node::event::{Event, FenceEvent, Power};
+use vipd_data::event::fencing::FenceReason;
+use vipd_data::event::{Event, FenceEvent, Power};
 use vipd_formats::config::{Device, FenceAction, Fencing};
 use vipd_formats::types::{DeviceIx, VoterIx};
 use vipd_formats::wire::peer::power::Wanted;

@@ -1,7 +1,7 @@
 //! A BGP router, and the promises of `bgp`.
 
-use vipd_core::node::event::Event;
-use vipd_core::node::event::reach::{BgpConnection, BgpEvent, BgpOrder};
+use vipd_data::event::Event;
+use vipd_data::event::reach::{BgpConnection, BgpEvent, BgpOrder};
 use vipd_formats::types::Family;
 use vipd_formats::wire::bgp::{self, Message, Open};
 

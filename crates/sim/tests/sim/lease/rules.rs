@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use vipd_core::monitoring::status::{Status, WatchdogStatus};
-use vipd_core::node::event::{Event, FenceEvent, Watchdog};
+use vipd_data::event::{Event, FenceEvent, Watchdog};
+use vipd_data::status::{Status, WatchdogStatus};
 
 use super::plan::{MS, Mutant, Random, Real, Shape, nanos};
 use super::power::Mode;

@@ -1,6 +1,6 @@
 //! Groups change between plain VRRP and a lease, host by host.
 
-use vipd_core::node::event::Event;
+use vipd_data::event::Event;
 use vipd_formats::config::{Config, Safety};
 
 use super::host::Arrival;

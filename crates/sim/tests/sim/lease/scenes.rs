@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use vipd_core::node::event::Event;
+use vipd_data::event::Event;
 use vipd_formats::config::{Config, Lease};
 use vipd_formats::types::VoterIx;
 

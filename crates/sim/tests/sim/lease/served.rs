@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use vipd_core::monitoring::status::Role;
-use vipd_core::node::event::Event;
+use vipd_data::event::Event;
+use vipd_data::status::Role;
 use vipd_formats::types::Priority;
 
 use super::excuses::Excuse;

@@ -1,7 +1,7 @@
 //! Sessions between two runs of daemons. The handshake has three datagrams, each with a nonce that
 //! the next one must repeat. So no datagram of an earlier run can get into a session.
 
-use vipd_core::node::event::Event;
+use vipd_data::event::Event;
 
 use super::host::{Arrival, Session};
 use super::plan::{MS, Real};

@@ -1,7 +1,7 @@
 //! Carries out the actions of a daemon in their order, and simulates the kernel.
 
-use vipd_core::monitoring::status::Name;
-use vipd_core::node::event::{Action, BootMemory, Event, Failure, ProxyOrder, Task};
+use vipd_data::event::{Action, BootMemory, Event, Failure, ProxyOrder, Task};
+use vipd_data::status::Name;
 use vipd_formats::config::Lease;
 use vipd_formats::types::{Family, GateId, GroupId, Instant, Priority, VoterIx};
 use vipd_formats::wire::peer::{Message, Payload};

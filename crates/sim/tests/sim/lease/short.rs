@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use vipd_core::monitoring::status::RenewalStatus;
+use vipd_data::status::RenewalStatus;
 use vipd_formats::config::{Config, Lease};
 
 use super::host::Arrival;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::lease::votes::list::AddressList;
-use vipd_core::lease::votes::record::StoredRecord;
-use vipd_core::node::event::{Action, Event};
+use vipd_data::event::{Action, Event};
+use vipd_data::votes::list::AddressList;
+use vipd_data::votes::stored::StoredRecord;
 use vipd_formats::config::{Config, Lease, Member};
 use vipd_formats::types::{Incarnation, ListId, VoterIx};
 use vipd_formats::wire::peer::Message;

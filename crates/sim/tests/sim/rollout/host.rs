@@ -11,15 +11,15 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use futures_util::lock::{Mutex, OwnedMutexGuard};
 use jiff::Timestamp;
-use vipd_core::commands::requests::errors::Unavailable;
-use vipd_core::commands::rollout::file::Doubts;
-use vipd_core::commands::rollout::file::{Applied, Contact};
-use vipd_core::commands::rollout::history::Replaced;
-use vipd_core::commands::rollout::host::{Host, InForce, NodeHost};
-use vipd_core::monitoring::message::{Name, Words};
-use vipd_core::monitoring::status::{Note, Status};
+use vipd_data::message::{Name, Words};
+use vipd_data::status::{Note, Status};
 use vipd_formats::config::Config;
 use vipd_formats::types::Instant;
+use vipd_operations::requests::errors::Unavailable;
+use vipd_operations::rollout::file::Doubts;
+use vipd_operations::rollout::file::{Applied, Contact};
+use vipd_operations::rollout::history::Replaced;
+use vipd_operations::rollout::host::{Host, InForce, NodeHost};
 
 use super::world::{Machine, NAMES, World, in_force};
 

@@ -10,9 +10,9 @@ mod world;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use vipd_core::commands::rollout::file::hash;
-use vipd_core::commands::rollout::report::ApplyRequest;
-use vipd_core::monitoring::message::Name;
+use vipd_data::message::Name;
+use vipd_operations::rollout::file::hash;
+use vipd_operations::rollout::report::ApplyRequest;
 
 use world::{File, NAMES, WITNESS, World};
 

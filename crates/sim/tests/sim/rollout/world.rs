@@ -7,15 +7,15 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 use std::task::Waker;
 
 use jiff::Timestamp;
-use vipd_core::commands::rollout::Rollout;
-use vipd_core::commands::rollout::file::{Applied, Contact};
-use vipd_core::commands::rollout::host::{Host as _, InForce};
-use vipd_core::commands::rollout::witness::{self, Fetched};
-use vipd_core::monitoring::message::Name;
-use vipd_core::monitoring::status::{BuildStatus, Majority, Status, VoterStatus, VotingStatus};
+use vipd_data::message::Name;
+use vipd_data::status::{BuildStatus, Majority, Status, VoterStatus, VotingStatus};
 use vipd_formats::config::{self, Config};
 use vipd_formats::types::Instant;
 use vipd_formats::wire::peer::Keyring;
+use vipd_operations::rollout::Rollout;
+use vipd_operations::rollout::file::{Applied, Contact};
+use vipd_operations::rollout::host::{Host as _, InForce};
+use vipd_operations::rollout::witness::{self, Fetched};
 use vipd_sim::schedule::Random;
 
 use super::host::SimHost;

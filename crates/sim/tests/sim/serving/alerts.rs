@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use vipd_core::health::progress::{Clues, Sign};
-use vipd_core::monitoring::verdict::State;
+use vipd_data::progress::{Clues, Sign};
+use vipd_operations::verdict::State;
 use vipd_sim::client_network::Drops;
 use vipd_sim::world::{Clock, Fault};
 use vipd_sim::{parse, reload};

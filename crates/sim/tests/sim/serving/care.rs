@@ -1,7 +1,7 @@
 //! Fixed stories about the restart of a hung proxy, restarts by an operator, and HAProxy's servers.
 
-use vipd_core::node::event::decisions::{About, Topic};
-use vipd_core::node::event::{Event, ProxyEvent, UnitJob};
+use vipd_data::event::decisions::{About, Topic};
+use vipd_data::event::{Event, ProxyEvent, UnitJob};
 use vipd_formats::types::GroupId;
 use vipd_sim::order;
 use vipd_sim::service::Process;

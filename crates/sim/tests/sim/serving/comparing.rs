@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use vipd_core::health::progress::{Clues, Grace, Sign};
+use vipd_data::progress::{Clues, Grace, Sign};
 use vipd_sim::service::Process;
 
 use super::care::{PROGRESS, SOCKET, clusters};

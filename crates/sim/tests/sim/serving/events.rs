@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::node::event::decisions::{About, Topic};
-use vipd_core::node::event::{Event, UnitJob};
+use vipd_data::event::decisions::{About, Topic};
+use vipd_data::event::{Event, UnitJob};
 use vipd_formats::types::VoterIx;
 use vipd_sim::service::{OF_PROXY, Overload, Process};
 use vipd_sim::world::{Clock, Fault};

@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use vipd_core::monitoring::alerts::{INTERVAL, Monitor};
-use vipd_core::monitoring::message::Power;
-use vipd_core::monitoring::status::{
-    Answer, BuildStatus, Condition, DaemonState, Note, Severity, Status,
-};
-use vipd_core::monitoring::verdict::{Group, State, Summary};
-use vipd_core::node::event::{Event, ProbeEvent};
+use vipd_data::event::{Event, ProbeEvent};
+use vipd_data::message::Power;
+use vipd_data::status::{Answer, BuildStatus, Condition, DaemonState, Note, Severity, Status};
 use vipd_formats::types::{Family, Instant};
+use vipd_operations::alerts::{INTERVAL, Monitor};
+use vipd_operations::verdict::{Group, State, Summary};
 use vipd_sim::client_network::Drops;
 
 use super::rules::{Excuse, Rule};

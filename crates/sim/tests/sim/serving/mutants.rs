@@ -1,7 +1,7 @@
 //! Each rule has a mutant, which falsifies what the daemons are told until they break that rule.
 
-use vipd_core::node::event::drain::DrainEvent;
-use vipd_core::node::event::{Event, ProbeEvent};
+use vipd_data::event::drain::DrainEvent;
+use vipd_data::event::{Event, ProbeEvent};
 use vipd_formats::wire::peer::fact::Fact;
 use vipd_formats::wire::peer::health::ProxyState;
 use vipd_formats::wire::peer::notice::NoticeEntry;

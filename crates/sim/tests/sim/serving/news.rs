@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use vipd_core::monitoring::verdict::State;
-use vipd_core::node::event::{Event, ProbeEvent};
+use vipd_data::event::{Event, ProbeEvent};
 use vipd_formats::types::GroupId;
+use vipd_operations::verdict::State;
 use vipd_sim::client_network::Drops;
 use vipd_sim::world::Clock;
 use vipd_sim::{parse, reload};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use vipd_core::commands::requests::drain::{Departure, plan_drains};
-use vipd_core::node::event::Event;
-use vipd_core::node::event::drain::DrainEvent;
+use vipd_data::event::Event;
+use vipd_data::event::drain::DrainEvent;
+use vipd_operations::requests::drain::{Departure, plan_drains};
 use vipd_sim::world::Clock;
 
 use crate::seeds::selected;

@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use vipd_core::commands::requests::moving::check_move;
-use vipd_core::health::progress::{Clues, Sign};
-use vipd_core::monitoring::status::Ready;
-use vipd_core::monitoring::verdict::State;
-use vipd_core::node::event::decisions::{About, Topic};
-use vipd_core::node::event::{Event, ProbeEvent};
+use vipd_data::event::decisions::{About, Topic};
+use vipd_data::event::{Event, ProbeEvent};
+use vipd_data::progress::{Clues, Sign};
+use vipd_data::status::Ready;
 use vipd_formats::wire::peer::fact::BackendId;
+use vipd_operations::requests::moving::check_move;
+use vipd_operations::verdict::State;
 use vipd_sim::client_network::Drops;
 use vipd_sim::order;
 

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::monitoring::status::Note;
+use vipd_data::status::Note;
 use vipd_formats::config::{Hook, HookKind};
 use vipd_formats::types::Instant;
 

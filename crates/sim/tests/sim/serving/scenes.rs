@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use vipd_core::monitoring::status::Severity;
+use vipd_data::status::Severity;
 use vipd_formats::config::Run;
 use vipd_formats::types::Instant;
 use vipd_sim::world::{Clock, Fault};

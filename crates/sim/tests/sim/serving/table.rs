@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::monitoring::alerts::Monitor;
-use vipd_core::monitoring::message::row::{About, Alert, Row, Takeover};
-use vipd_core::monitoring::status::{Condition, Name, Severity, Status};
-use vipd_core::monitoring::verdict::{State, Summary};
+use vipd_data::message::row::{About, Alert, Row, Takeover};
+use vipd_data::status::{Condition, Name, Severity, Status};
 use vipd_formats::config::Config;
+use vipd_operations::alerts::Monitor;
+use vipd_operations::verdict::{State, Summary};
 
 use super::S;
 use super::alerts::{MINUTE, start};

@@ -1,0 +1,33 @@
+//! What the daemon reports of a health check.
+
+use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::fact::BackendId;
+
+use crate::progress::Sign;
+
+/// The result of a run, and the verdict that follows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct CheckResult {
+    /// The name of the check.
+    pub name: Box<str>,
+    /// When the run began.
+    pub began: Instant,
+    /// Whether it passed; `None` if it had no result.
+    pub passed: Option<bool>,
+    /// The verdict after this run; `None` if it is unknown.
+    pub verdict: Option<bool>,
+    /// The details, as text.
+    pub found: Box<str>,
+    /// When the first run began, if this one and those before it have timed out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silent_since: Option<Instant>,
+    /// What the check shows about the proxy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sign: Option<Sign>,
+    /// The backends of HAProxy that have no server up.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_backends: Vec<String>,
+    /// Those in which a server has passed its check.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub working_backends: Vec<BackendId>,
+}

@@ -1,0 +1,120 @@
+//! Why a backup is not ready, or not known to be.
+
+use crate::status::answer::{Requirement, Unmet};
+
+use super::{Name, Words, warn};
+
+/// A reason that has no other condition.
+pub enum Unready<'a> {
+    LostBackends { node: &'a str, unmet: &'a Unmet },
+    NoListener { node: &'a str, unmet: &'a Unmet },
+    FailedAddress { node: &'a str, group: &'a str },
+}
+
+impl From<Unready<'_>> for Words {
+    fn from(fact: Unready<'_>) -> Self {
+        match fact {
+            Unready::LostBackends { node, unmet } => warn(
+                Name::BackendDown,
+                why_not_ready(node, unmet),
+                format!("If {node} takes over, their clients get errors or a backup server"),
+                format!(
+                    "Repair those servers, or the way from {node} to them. If they are meant for one host \
+                     only, give the `haproxy` check `effect = \"warn\"`"
+                ),
+            )
+            .about(node),
+            Unready::NoListener { node, unmet } => warn(
+                Name::PortClosed,
+                why_not_ready(node, unmet),
+                format!("If {node} takes over, clients are refused"),
+                "Let it listen on all addresses",
+            )
+            .about(node),
+            Unready::FailedAddress { node, group } => warn(
+                Name::AddressInDoubt,
+                failed_address(node),
+                format!("If {node} takes over, clients may get no answer"),
+                format!(
+                    "Check that its firewall admits the floating address, and that its service listens there. \
+                     vipd cannot see that repair on a backup, so then run `vipctl cleanup {group}`"
+                ),
+            )
+            .about(node),
+        }
+    }
+}
+
+/// What vipd has yet to see of a backup.
+pub fn awaited(node: &str, unmet: &Unmet) -> String {
+    match unmet.requirement {
+        Requirement::Contact => format!("{node} has not exchanged reports with the holder yet"),
+        Requirement::Proxy => format!("the proxy on {node} does not run yet"),
+        Requirement::Stability => {
+            format!("the proxy on {node} has failed repeatedly, and has yet to run for 10 s")
+        }
+        Requirement::Checks => format!("{node} has yet to pass {}", listed("check", unmet)),
+        Requirement::Servers => format!("HAProxy on {node} has yet to find its servers up"),
+        Requirement::Backends => {
+            format!("HAProxy on {node} has yet to find a server for {}", listed("backend", unmet))
+        }
+        Requirement::Ports => {
+            format!("the ports of the proxy on {node} have not answered the other hosts yet")
+        }
+        Requirement::Partners => {
+            format!(
+                "{node} is not yet known to be ready for {}, which moves with this group",
+                unmet.names
+            )
+        }
+        Requirement::Listener => {
+            format!("the proxy on {node} does not listen for the floating address yet")
+        }
+        Requirement::Health | Requirement::Address => format!("{node} is not yet known to work"),
+    }
+}
+
+/// Why a backup is not ready.
+pub fn why_not_ready(node: &str, unmet: &Unmet) -> String {
+    match unmet.requirement {
+        Requirement::Contact => format!("{node} and the holder do not hear each other"),
+        Requirement::Proxy => format!("the proxy on {node} does not run"),
+        Requirement::Servers => {
+            format!("HAProxy on {node} has no server up, while another host has one")
+        }
+        Requirement::Backends => {
+            format!(
+                "HAProxy on {node} has no server up for {}, unlike the holder's",
+                listed("backend", unmet)
+            )
+        }
+        Requirement::Ports => {
+            format!("a port of the proxy can be reached on another host, but not on {node}")
+        }
+        Requirement::Listener => {
+            format!(
+                "the proxy on {node} does not listen for the floating address, unlike the holder's"
+            )
+        }
+        Requirement::Address => failed_address(node),
+        Requirement::Partners => {
+            format!("{node} is not ready for {}, which moves with this group", unmet.names)
+        }
+        Requirement::Health | Requirement::Stability | Requirement::Checks => {
+            format!("{node} has a fault, which `vipctl status` shows there")
+        }
+    }
+}
+
+fn failed_address(node: &str) -> String {
+    format!(
+        "the floating address did not answer while {node} had it, although the own address of {node} did"
+    )
+}
+
+/// Such as "the backends shop, blog".
+fn listed(noun: &str, unmet: &Unmet) -> String {
+    let names: Vec<_> = unmet.names.split_whitespace().collect();
+    let plural = if names.len() == 1 { "" } else { "s" };
+    format!("the {noun}{plural} {}", names.join(", "))
+}
