@@ -17,42 +17,42 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use clap_complete::env::Shells;
 
-pub use man::man_pages;
+pub(crate) use man::man_pages;
 
 /// The version of both programs.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The commit from which they were built, as a short hash, or `unknown`.
 pub const COMMIT: &str = env!("VIPD_COMMIT");
 /// Where the package installs the pages of the manual.
-pub const MANUAL: &str = "/usr/share/doc/vipd";
+pub(crate) const MANUAL: &str = "/usr/share/doc/vipd";
 /// Both, as `--version` prints them after the name of the program.
-pub const BUILD: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("VIPD_COMMIT"), ")");
+pub(crate) const BUILD: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("VIPD_COMMIT"), ")");
 
 /// The exit statuses of both programs.
 pub mod exit {
     /// Success; for `status`: everything is in order.
-    pub const OK: u8 = 0;
+    pub(crate) const OK: u8 = 0;
     /// The command failed, or what it examined has errors.
-    pub const FAILED: u8 = 1;
+    pub(crate) const FAILED: u8 = 1;
     /// `vipctl status`: an address is not served.
-    pub const NOT_SERVED: u8 = 2;
+    pub(crate) const NOT_SERVED: u8 = 2;
     /// `vipctl`: vipd did not answer, or the command line is wrong.
-    pub const NOT_ASKED: u8 = 3;
+    pub(crate) const NOT_ASKED: u8 = 3;
     /// `vipd`: the configuration is invalid, so a restart does not help (`EX_CONFIG`).
     pub const CONFIG: u8 = 78;
 }
 
 /// The configuration file of the package.
-pub const CONFIG_FILE: &str = "/etc/vipd/vipd.toml";
+pub(crate) const CONFIG_FILE: &str = "/etc/vipd/vipd.toml";
 
 /// Where the packaged vipd keeps what must survive a reboot.
-pub const STATE_DIR: &str = "/var/lib/vipd";
+pub(crate) const STATE_DIR: &str = "/var/lib/vipd";
 
 /// The runtime directory of `vipd.service`.
 const RUNTIME_DIR: &str = "/run/vipd";
 
 /// The runtime directory of `vipd-witness.service`.
-pub const WITNESS_RUNTIME_DIR: &str = "/run/vipd-witness";
+pub(crate) const WITNESS_RUNTIME_DIR: &str = "/run/vipd-witness";
 
 /// Where the packaged `vipd-gate.service` mounts a BPF file system.
 const GATE_DIR: &str = "/run/vipd-bpf";
@@ -173,7 +173,7 @@ impl Vipd {
     ///
     /// # Errors
     /// If a node has several files.
-    pub fn validate(self) -> Result<Self, clap::Error> {
+    pub(crate) fn validate(self) -> Result<Self, clap::Error> {
         if self.config.len() > 1 && !self.witness {
             let why = "several --config need --witness: a node belongs to one cluster";
             return Err(Self::command().error(ErrorKind::ArgumentConflict, why));
@@ -185,7 +185,7 @@ impl Vipd {
     ///
     /// # Errors
     /// If the host name is not valid text.
-    pub fn node_name(&self) -> io::Result<String> {
+    pub(crate) fn node_name(&self) -> io::Result<String> {
         match &self.node {
             Some(name) => Ok(name.clone()),
             None => host_name(),
@@ -202,7 +202,7 @@ impl Vipd {
 ///
 /// # Errors
 /// If it is not valid text.
-pub fn host_name() -> io::Result<String> {
+pub(crate) fn host_name() -> io::Result<String> {
     nix::unistd::gethostname()?.into_string().map_err(|name: OsString| {
         io::Error::other(format!("the host name {} is not valid text: use --node", name.display()))
     })
@@ -226,7 +226,7 @@ impl Vipctl {
     ///
     /// # Errors
     /// It is wrong, or asks for help or the version.
-    pub fn from_command_line() -> Result<Self, clap::Error> {
+    pub(crate) fn from_command_line() -> Result<Self, clap::Error> {
         let mut command = Self::with_grouped_help();
         let matches = command.try_get_matches_from_mut(std::env::args_os())?;
         Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
@@ -265,12 +265,12 @@ impl Common {
     }
 
     /// Whether that is the socket of `vipd.service`, because the command line names no other.
-    pub fn has_default_socket(&self) -> bool {
+    pub(crate) fn has_default_socket(&self) -> bool {
         self.socket.is_none() && self.runtime_dir.as_os_str() == RUNTIME_DIR
     }
 
     /// The path of the socket on a host that is a witness.
-    pub fn witness_socket(&self) -> PathBuf {
+    pub(crate) fn witness_socket(&self) -> PathBuf {
         if self.has_default_socket() {
             PathBuf::from(WITNESS_RUNTIME_DIR).join(SOCKET)
         } else {
@@ -562,7 +562,7 @@ pub struct InitArgs {
 ///
 /// # Errors
 /// If the text is no IP address.
-pub fn virtual_address(text: &str) -> Result<IpAddr, String> {
+pub(crate) fn virtual_address(text: &str) -> Result<IpAddr, String> {
     let (address, prefix) = text.split_once('/').unwrap_or((text, "0"));
     prefix.parse::<u8>().map_err(|_| "the prefix length is not a number".to_owned())?;
     address.parse().map_err(|_| "this is not an IP address".to_owned())
@@ -598,7 +598,7 @@ pub struct EventsArgs {
 
 impl EventsArgs {
     /// How many events are shown unless the user chooses a number.
-    pub const USUAL_LIMIT: usize = 50;
+    pub(crate) const USUAL_LIMIT: usize = 50;
 }
 
 /// `vipctl check`.
@@ -727,7 +727,7 @@ fn whole_seconds(text: &str) -> Result<Duration, String> {
 
 /// The completion script of a program. The script of `vipctl` calls `vipctl`, which completes the
 /// names of groups and nodes.
-pub fn completions(shell: Shell, program: Program) -> Vec<u8> {
+pub(crate) fn completions(shell: Shell, program: Program) -> Vec<u8> {
     let mut script = Vec::new();
     if program == Program::Vipctl
         && let Some(dynamic) = Shells::builtins().completer(&shell.to_string())

@@ -4,8 +4,6 @@
 #![no_main]
 #![allow(dead_code, reason = "only the parsers of these private modules are used")]
 
-#[path = "../../src/ctl/migrate/commands.rs"]
-mod commands;
 #[path = "../../src/ctl/doctor/mentions.rs"]
 mod mentions;
 
@@ -16,7 +14,7 @@ use std::sync::LazyLock;
 use libfuzzer_sys::fuzz_target;
 use vipd_formats::config::{self, Config};
 
-use commands::Commands;
+use vipd_import::shell::effects::Commands;
 
 const WITH_HOOK: &str = "cluster = { name = 'c' }\n[[node]]\nname = 'a'\naddress = '192.0.2.1'\n\
                          [[group]]\nname = 'lb'\nvrid = 1\naddresses = ['192.0.2.9/24']\n\
@@ -39,7 +37,7 @@ fuzz_target!(|text: &str| {
 
     for found in Commands::of_file(&CONFIG, |_| Some(text.to_owned())) {
         let unit = "nginx.service";
-        assert_eq!(found.manages(unit), found.starts(unit) || found.stops(unit));
+        assert!(found.manages(unit) || !(found.starts(unit) || found.stops(unit)));
         found.looks_for(unit);
         found.is_only_about(unit);
     }

@@ -24,14 +24,14 @@ pub struct Access {
 
 impl Access {
     /// The groups that exist on this host.
-    pub fn of_this_host() -> Self {
+    pub(crate) fn of_this_host() -> Self {
         // A failed lookup counts as a missing group.
         let find = |name| Group::from_name(name).ok().flatten().map(|group| group.gid);
         Self { monitors: find("vipd-monitor"), operators: find("vipd-operator") }
     }
 
     /// A witness runs as a temporary user that is in no group, so it cannot share the socket.
-    pub fn of_a_witness() -> Self {
+    pub(crate) fn of_a_witness() -> Self {
         Self { monitors: None, ..Self::of_this_host() }
     }
 

@@ -29,11 +29,11 @@ use super::{
 };
 
 /// How long an answer may take, in addition to a requested wait.
-pub const LIMIT: Duration = Duration::from_secs(5);
+pub(crate) const LIMIT: Duration = Duration::from_secs(5);
 /// The same for a request that may have to prepare a drain first.
 const MOVE_LIMIT: Duration = Duration::from_secs(10);
 /// How long the fence devices of a node may take to report its power state.
-pub const STATUS_LIMIT: Duration = Duration::from_secs(10);
+pub(crate) const STATUS_LIMIT: Duration = Duration::from_secs(10);
 /// How long all hosts may take to answer, and to store and load a file.
 const HOSTS_LIMIT: Duration = Duration::from_secs(40);
 /// Enough for the status of tens of thousands of addresses.
@@ -170,7 +170,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`]; an impossible move is an `Answer`.
-    pub async fn hand_over(
+    pub(crate) async fn hand_over(
         &self,
         group: &str,
         node: &str,
@@ -184,7 +184,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub async fn begin_shutdown(&self) -> Result<super::ShutdownReport, ClientError> {
+    pub(crate) async fn begin_shutdown(&self) -> Result<super::ShutdownReport, ClientError> {
         self.ask(Method::POST, "/v1/shutdown", LIMIT).await
     }
 
@@ -192,7 +192,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`]; an `Answer` if no other node could take over.
-    pub async fn drill(&self, group: &str) -> Result<String, ClientError> {
+    pub(crate) async fn drill(&self, group: &str) -> Result<String, ClientError> {
         self.ask(
             Method::POST,
             &with_query("/v1/drill", &DrillQuery { group: group.to_owned() }),
@@ -229,7 +229,10 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`]; an impossible decision is an `Answer`.
-    pub async fn decide(&self, asked: &DecisionRequest) -> Result<DecisionReport, ClientError> {
+    pub(crate) async fn decide(
+        &self,
+        asked: &DecisionRequest,
+    ) -> Result<DecisionReport, ClientError> {
         self.ask(Method::POST, &with_query("/v1/decisions", asked), MOVE_LIMIT).await
     }
 
@@ -237,7 +240,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub async fn fence_history(&self) -> Result<Vec<Record>, ClientError> {
+    pub(crate) async fn fence_history(&self) -> Result<Vec<Record>, ClientError> {
         self.ask(Method::GET, "/v1/fence/history", LIMIT).await
     }
 
@@ -271,7 +274,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub async fn replaced_files(&self) -> Result<Vec<super::EarlierFile>, ClientError> {
+    pub(crate) async fn replaced_files(&self) -> Result<Vec<super::EarlierFile>, ClientError> {
         self.ask(Method::GET, "/v1/history", HOSTS_LIMIT).await
     }
 
@@ -279,7 +282,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`]; a file that cannot be applied is an `Answer`.
-    pub async fn apply(
+    pub(crate) async fn apply(
         &self,
         asked: &ApplyRequest,
         file: &str,
@@ -292,7 +295,11 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`]; an impossible change is an `Answer`.
-    pub async fn invite(&self, edit: &Edit, by: Option<&str>) -> Result<Invitation, ClientError> {
+    pub(crate) async fn invite(
+        &self,
+        edit: &Edit,
+        by: Option<&str>,
+    ) -> Result<Invitation, ClientError> {
         let by = by.map(str::to_owned);
         let query = match edit.clone() {
             Edit::Add { name, address, keys } => {

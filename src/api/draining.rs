@@ -22,7 +22,7 @@ const KNOWN_AFTER: Duration = Duration::from_millis(1500);
 ///
 /// # Errors
 /// See [`ClientError`]; the inner error says why waiting is pointless.
-pub async fn drain(
+pub(crate) async fn drain(
     client: &Client,
     (group, node): (&str, &str),
     limit: Duration,

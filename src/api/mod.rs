@@ -10,7 +10,7 @@ pub mod output;
 mod query;
 mod route;
 pub mod server;
-pub mod view;
+pub(crate) mod view;
 pub mod web;
 
 use std::future::Future;
@@ -23,7 +23,7 @@ use vipd_formats::types::Instant;
 use vipd_linux::state::events::{EventLog, Record};
 
 /// How long a request for events may wait.
-pub const LONGEST_WAIT: Duration = Duration::from_secs(30);
+pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(30);
 
 /// What the API needs from the daemon. The provided methods are those of a witness, which refuses.
 pub trait Backend: Send + Sync + 'static {

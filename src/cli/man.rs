@@ -11,7 +11,7 @@ use super::{MANUAL, VIPCTL_EXIT, Vipctl, Vipd, examples};
 ///
 /// # Errors
 /// The renderer can return errors, but not when it writes to memory.
-pub fn man_pages() -> io::Result<Vec<(String, Vec<u8>)>> {
+pub(crate) fn man_pages() -> io::Result<Vec<(String, Vec<u8>)>> {
     let mut vipctl = Vipctl::command().disable_help_subcommand(true);
     vipctl.build();
 

@@ -32,7 +32,7 @@ pub struct EditArgs {
 
 impl EditArgs {
     /// How the edit is applied.
-    pub fn how(&self) -> ApplyOptions {
+    pub(crate) fn how(&self) -> ApplyOptions {
         ApplyOptions { yes: self.yes, overwrite: self.overwrite, dry_run: false }
     }
 }

@@ -146,7 +146,7 @@ fn meta(src: &str, dst: impl Into<IpAddr>) -> Meta {
     Meta { src: src.parse().unwrap(), dst: dst.into(), hops: 255 }
 }
 
-fn send_advert(port: &Port, to: std::net::IpAddr, bytes: &[u8]) -> std::io::Result<()> {
+fn send_advert(port: &Port, to: IpAddr, bytes: &[u8]) -> std::io::Result<()> {
     port.send_adverts(&[(to, bytes)]).error.map_or(Ok(()), Err)
 }
 

@@ -5,6 +5,10 @@
 //! This crate is the inside of `vipd` and `vipctl`, and no library to build on.
 
 #![forbid(unsafe_code)]
+#![allow(
+    missing_docs,
+    reason = "a fact of `message` is explained by its own words, and so are its parts"
+)]
 
 pub mod event;
 pub mod finding;

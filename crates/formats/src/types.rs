@@ -267,11 +267,11 @@ pub struct Centis(u16);
 
 impl Centis {
     /// Largest interval the 12-bit field of version 3 can carry: 40.95 s.
-    pub const MAX_V3: Self = Self(0x0fff);
+    pub(crate) const MAX_V3: Self = Self(0x0fff);
     /// Largest interval of version 2: 255 s (RFC 3768 §5.3.7).
-    pub const MAX_V2: Self = Self(25_500);
+    pub(crate) const MAX_V2: Self = Self(25_500);
     /// 100 ms, the interval of `vipctl init --fast`.
-    pub const FAST: Self = Self(10);
+    pub(crate) const FAST: Self = Self(10);
     /// 1 s, the default of the RFCs.
     pub const SECOND: Self = Self(100);
 

@@ -42,7 +42,7 @@ fn row(decision: &DecisionStatus, clocks: &Clocks) -> Row {
 }
 
 /// The result of a decision.
-pub fn decided(report: &DecisionReport) -> String {
+pub(crate) fn decided(report: &DecisionReport) -> String {
     let DecisionReport { text, shared, unheard, not_kept } = report;
     let mut lines = vec![text.clone()];
     if !shared {

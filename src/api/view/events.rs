@@ -7,7 +7,7 @@ use vipd_linux::state::events::Record;
 use super::text::{Tone, clean};
 
 /// `2026-11-24 03:09:25.123  !  postgres  address-restored  192.168.34.85/24 was deleted`.
-pub fn event(record: &Record, zone: &TimeZone, color: bool) -> String {
+pub(crate) fn event(record: &Record, zone: &TimeZone, color: bool) -> String {
     let note = &record.note;
     let (mark, tone) = match note.severity {
         Severity::Error => ("!!", Tone::Bad),

@@ -8,7 +8,7 @@ use super::text::{Cell, Line, Row, Tone, cell, indented, table};
 use super::time::Clocks;
 
 /// Explains one group; `None` if there is no such group.
-pub fn explain(status: &Status, group: &str, view: &View) -> Option<String> {
+pub(crate) fn explain(status: &Status, group: &str, view: &View) -> Option<String> {
     let all = std::iter::once(status).chain(&status.further);
     let parts: Vec<_> = all.filter_map(|s| cluster(s, group, view)).collect();
     Some(parts.join("\n")).filter(|text| !text.is_empty())

@@ -10,7 +10,7 @@ use super::View;
 use super::text::{Line, Row, Tone, cell, clean, table};
 
 /// Which host has which file.
-pub fn files(hosts: &[FileOfHost], view: &View) -> String {
+pub(crate) fn files(hosts: &[FileOfHost], view: &View) -> String {
     hosts_table(
         hosts,
         |state| match state {
@@ -28,7 +28,7 @@ pub fn files(hosts: &[FileOfHost], view: &View) -> String {
 }
 
 /// What a new file would change.
-pub fn planned(report: &ApplyReport, view: &View) -> String {
+pub(crate) fn planned(report: &ApplyReport, view: &View) -> String {
     let mut effects = report.costs.clone();
     if !report.warnings.is_empty() {
         effects.push("the warnings above may concern them".to_owned());
@@ -44,7 +44,7 @@ pub fn planned(report: &ApplyReport, view: &View) -> String {
 }
 
 /// What became of a file whose changes have not been shown yet.
-pub fn taken_with_changes(report: &ApplyReport, view: &View) -> String {
+pub(crate) fn taken_with_changes(report: &ApplyReport, view: &View) -> String {
     changes_and_warnings(report) + &taken(report, view)
 }
 
@@ -63,7 +63,7 @@ fn changes_and_warnings(report: &ApplyReport) -> String {
 }
 
 /// The files that vipd has replaced on this host.
-pub fn history(files: &[EarlierFile], view: &View) -> String {
+pub(crate) fn history(files: &[EarlierFile], view: &View) -> String {
     /// How many changes are listed for one file.
     const SHOWN: usize = 5;
     if files.is_empty() {
@@ -93,7 +93,7 @@ pub fn history(files: &[EarlierFile], view: &View) -> String {
 }
 
 /// What became of an applied file.
-pub fn taken(report: &ApplyReport, view: &View) -> String {
+pub(crate) fn taken(report: &ApplyReport, view: &View) -> String {
     let costs = report.costs.iter().map(|cost| format!("\nFor clients: {cost}.\n"));
     hosts_table(&report.hosts, |state| outcome(state, "loaded"), view) + &costs.collect::<String>()
 }

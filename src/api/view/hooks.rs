@@ -9,7 +9,7 @@ use super::text::{Row, Tone, cell, clean, table};
 use super::time::Clocks;
 
 /// A row for each hook, with its last call.
-pub fn hooks(status: &Status, view: &View) -> String {
+pub(crate) fn hooks(status: &Status, view: &View) -> String {
     if status.hooks.is_empty() {
         return "The file has no hooks.\n".to_owned();
     }
@@ -48,7 +48,7 @@ fn row(hook: &HookStatus, clocks: &Clocks) -> Row {
 }
 
 /// The result of a call that an operator requested.
-pub fn hook(report: &HookReport) -> String {
+pub(crate) fn hook(report: &HookReport) -> String {
     let call = &report.call;
     let result = call.failed.as_deref().map_or_else(|| "done".to_owned(), clean);
     let lines =

@@ -20,20 +20,20 @@ mod voting;
 
 use jiff::Zoned;
 
-pub use decisions::decided;
-pub use events::event;
-pub use explain::explain;
-pub use files::{files, history, planned, taken, taken_with_changes};
-pub use hooks::{hook, hooks};
-pub use moving::{drained, draining, moved, proxy_start};
-pub use overview::overview;
-pub use status::status;
+pub(crate) use decisions::decided;
+pub(crate) use events::event;
+pub(crate) use explain::explain;
+pub(crate) use files::{files, history, planned, taken, taken_with_changes};
+pub(crate) use hooks::{hook, hooks};
+pub(crate) use moving::{drained, draining, moved, proxy_start};
+pub(crate) use overview::overview;
+pub(crate) use status::status;
 pub(crate) use text::clean;
-pub use text::fold;
+pub(crate) use text::fold;
 
 /// How to format.
 #[derive(Clone, Debug)]
-pub struct View {
+pub(crate) struct View {
     /// The number of columns.
     pub width: usize,
     /// The number of lines, if they are limited.

@@ -8,7 +8,7 @@ use vipd_data::status::Status;
 use crate::api::{Connections, MoveReport};
 
 /// The result of a move.
-pub fn moved(report: &MoveReport) -> String {
+pub(crate) fn moved(report: &MoveReport) -> String {
     let MoveReport { group, from, to, gap_us } = report;
     match gap_us {
         _ if from == to => format!("{group} is already on {to}\n"),
@@ -24,7 +24,7 @@ pub fn moved(report: &MoveReport) -> String {
 }
 
 /// What a move's gap leaves out: the start of a proxy that runs only on the holder.
-pub fn proxy_start(report: &MoveReport, status: &Status) -> Option<String> {
+pub(crate) fn proxy_start(report: &MoveReport, status: &Status) -> Option<String> {
     let MoveReport { group, from, to, .. } = report;
     let proxy = status.groups.iter().find(|found| found.name == *group)?.proxy.as_ref()?;
     (proxy.only_on_holder && from != to).then(|| {
@@ -37,7 +37,7 @@ pub fn proxy_start(report: &MoveReport, status: &Status) -> Option<String> {
 }
 
 /// The progress of waiting for connections.
-pub fn draining(connections: &Connections, rest: Duration) -> String {
+pub(crate) fn draining(connections: &Connections, rest: Duration) -> String {
     let Connections { group, node, older, left_out, .. } = connections;
     let others = match left_out {
         0 => String::new(),
@@ -51,7 +51,7 @@ pub fn draining(connections: &Connections, rest: Duration) -> String {
 }
 
 /// The end of waiting, and what the move cuts.
-pub fn drained(connections: &Connections) -> String {
+pub(crate) fn drained(connections: &Connections) -> String {
     let advice = "With --graceful instead of --drain, they could finish";
     match (connections.left(), connections.known + connections.left_out) {
         (_, 0) => "every connection has ended; the move breaks only those that begin right now\n"

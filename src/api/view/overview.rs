@@ -77,7 +77,7 @@ impl Page {
 }
 
 /// Formats the summary of a status.
-pub fn overview(summary: &Summary, view: &View) -> String {
+pub(crate) fn overview(summary: &Summary, view: &View) -> String {
     let mut page = Page::default();
     // The first line shows the state of the whole, which is also the exit status.
     let mut clusters: Vec<_> = std::iter::once(summary).chain(&summary.further).collect();

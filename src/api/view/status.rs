@@ -23,7 +23,7 @@ use crate::cli::MANUAL;
 
 /// The whole node, or one group of it in detail; `None` if it has no such group. For a witness, all
 /// of its clusters.
-pub fn status(status: &Status, group: Option<&str>, view: &View) -> Option<String> {
+pub(crate) fn status(status: &Status, group: Option<&str>, view: &View) -> Option<String> {
     let all = std::iter::once(status).chain(&status.further);
     let clusters: Vec<_> = all.filter_map(|s| cluster(s, group, view)).collect();
     Some(clusters.join("\n")).filter(|text| !text.is_empty())

@@ -182,7 +182,7 @@ fn command_length(words: &[&str]) -> Option<usize> {
 
 /// Breaks the lines that are longer than `width` at a space. The rest of a line begins below its
 /// text, that is after the last gap of two spaces or more in the first half.
-pub fn fold(text: &str, width: usize) -> String {
+pub(crate) fn fold(text: &str, width: usize) -> String {
     let mut out = String::new();
     for line in text.split_inclusive('\n') {
         let (mut column, mut gap, mut margin) = (0, 0, 0);

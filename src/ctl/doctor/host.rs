@@ -56,7 +56,7 @@ const FIREWALL: [&str; 4] =
 
 /// Searches the configuration of other programs for virtual addresses and for packet filters of
 /// vipd. Only root can read some of it.
-pub fn network(config: &Config) -> Vec<Diagnosis> {
+pub(crate) fn network(config: &Config) -> Vec<Diagnosis> {
     let found = texts(&NETWORK).filter_map(|(path, text)| configured(config, &path, &text));
     let saved = texts(&FIREWALL).filter_map(|(path, text)| saved_filter(&path, &text));
     found.chain(saved).chain(left_filter(config)).chain(keepalived(config)).collect()

@@ -24,7 +24,7 @@ const CONCLUSIVE: Duration = Duration::from_hours(23);
 const PATIENT: Duration = Duration::from_secs(1);
 
 /// What `vipctl check` can know without a running vipd. It judges only times below their defaults.
-pub async fn too_short(config: &Config, host: &str) -> Vec<Diagnosis> {
+pub(crate) async fn too_short(config: &Config, host: &str) -> Vec<Diagnosis> {
     let Ok(Member::Node(me)) = config.find(host) else { return Vec::new() };
     let mut found = Vec::new();
     if config.needs_lease() && config.lease.term < Lease::default().term {

@@ -45,10 +45,10 @@ use crate::api::output::Finding;
 use crate::ctl::polling::poll_until;
 use crate::preflight::secrets::invalid_keys;
 use crate::preflight::{Diagnosis, unknown_host};
-pub use host::network as network_settings;
-pub use lease::too_short;
-pub use pair::blind_pair;
-pub use proxy_check::untested_proxy;
+pub(crate) use host::network as network_settings;
+pub(crate) use lease::too_short;
+pub(crate) use pair::blind_pair;
+pub(crate) use proxy_check::untested_proxy;
 
 /// How long vipd may take to hear the other hosts, and how often it is asked.
 const PEERS_LIMIT: Duration = Duration::from_secs(3);
@@ -69,7 +69,7 @@ pub struct Report {
 
 /// This host, and what was found out about it before.
 #[derive(Clone, Debug)]
-pub struct HostInfo<'a> {
+pub(crate) struct HostInfo<'a> {
     /// Its role in the file; `None` if the file does not contain it.
     pub member: Option<Member>,
     /// Its name.
@@ -117,7 +117,7 @@ pub struct Answer {
 
 impl Answer {
     /// Whether the device works.
-    pub fn verdict(&self) -> Verdict {
+    pub(crate) fn verdict(&self) -> Verdict {
         let is_on = self.is_here || self.is_heard;
         if !self.run.outcome.is_good() || (is_on && self.run.outcome == Outcome::Off) {
             Verdict::Error
@@ -205,7 +205,7 @@ fn nobody_told(config: &Config) -> Option<Diagnosis> {
 }
 
 /// Runs all tests. This takes some seconds.
-pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
+pub(crate) async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
     let (node, votes_only) = match host.member {
         Some(Member::Node(ix)) => (Some(ix), false),
         Some(Member::Witness(_)) => (None, true),
@@ -277,7 +277,7 @@ pub async fn status(socket: &Path) -> Option<Status> {
 }
 
 /// The status of now, if a group has moved since the one `before`.
-pub async fn status_after_move(socket: &Path, before: Option<&Status>) -> Option<Status> {
+pub(crate) async fn status_after_move(socket: &Path, before: Option<&Status>) -> Option<Status> {
     let holders = |status: &Status| -> Vec<_> {
         status.groups.iter().map(|group| (group.active.clone(), group.since)).collect()
     };
@@ -287,7 +287,7 @@ pub async fn status_after_move(socket: &Path, before: Option<&Status>) -> Option
 
 /// How long this host may take to switch each of the others off, and what follows from that if two
 /// nodes lose each other.
-pub async fn cut_times(
+pub(crate) async fn cut_times(
     config: &Config,
     host: Option<usize>,
     answers: &[Answer],
@@ -384,7 +384,7 @@ async fn run_check(
 }
 
 /// A result if the daemon could not read its file at the next start.
-pub fn readable(path: &Path, rights: Rights) -> Option<Diagnosis> {
+pub(crate) fn readable(path: &Path, rights: Rights) -> Option<Diagnosis> {
     let denied = std::fs::File::open(path).err()?.kind() == std::io::ErrorKind::PermissionDenied;
     let shown = path.display();
     let text = format!("{DAEMON} may not read {shown}: its next start or reload fails");
@@ -472,7 +472,7 @@ async fn devices(config: &Config, host: Option<usize>, status: Option<&Status>) 
 
 impl Report {
     /// All results, for programs.
-    pub fn findings(&self) -> Vec<Finding> {
+    pub(crate) fn findings(&self) -> Vec<Finding> {
         let host = self.host.iter().cloned().map(Finding::from);
         let devices = self.devices.iter().flatten().map(|device| Finding {
             about: "fence".to_owned(),
@@ -492,7 +492,7 @@ impl Report {
     }
 
     /// Whether any test failed.
-    pub fn is_bad(&self) -> bool {
+    pub(crate) fn is_bad(&self) -> bool {
         self.host.iter().any(|l| l.verdict == Verdict::Error)
             || self.devices.iter().flatten().any(|d| d.verdict() == Verdict::Error)
     }

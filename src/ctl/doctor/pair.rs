@@ -7,7 +7,7 @@ use vipd_linux::check::gateway;
 use crate::preflight::Diagnosis;
 
 /// A warning if the node `host` has nothing to test its own network with before it fences the other.
-pub fn blind_pair(config: &Config, host: &str) -> Option<Diagnosis> {
+pub(crate) fn blind_pair(config: &Config, host: &str) -> Option<Diagnosis> {
     let Ok(Member::Node(me)) = config.find(host) else { return None };
     let is_pair = config.voters().count() == 2 && config.nodes.len() == 2;
     let fences = config.groups.iter().any(|group| group.safety == Safety::LeaseFence);

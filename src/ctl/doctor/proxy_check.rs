@@ -46,7 +46,7 @@ pub(super) fn nothing_watched(config: &Config) -> Option<Diagnosis> {
 }
 
 /// A warning if a proxy could hang and go on holding the address.
-pub async fn untested_proxy(config: &Config) -> Option<Diagnosis> {
+pub(crate) async fn untested_proxy(config: &Config) -> Option<Diagnosis> {
     let mut groups: Vec<_> = config.untested_proxies().collect();
     let mut tests = "no check tests";
     if groups.is_empty() {

@@ -51,7 +51,7 @@ pub struct Difference {
 
 /// Why a trace cannot be replayed.
 #[derive(Debug, thiserror::Error)]
-pub enum ReplayError {
+pub(crate) enum ReplayError {
     /// The file cannot be read.
     #[error("{0}")]
     Read(#[from] io::Error),
@@ -72,7 +72,7 @@ pub enum ReplayError {
 ///
 /// # Errors
 /// The file cannot be read, or is not a trace.
-pub fn replay(path: &Path) -> Result<Replay, ReplayError> {
+pub(crate) fn replay(path: &Path) -> Result<Replay, ReplayError> {
     let mut core: Option<Node> = None;
     let mut found = Replay::default();
     let (mut began, mut last) = (Instant::BOOT, Instant::BOOT);

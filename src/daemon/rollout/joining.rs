@@ -55,7 +55,7 @@ const MESSAGE: usize = 32 << 20;
 
 /// What a new host needs to join. It has no `Debug`, because it is secret.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Token {
+pub(crate) struct Token {
     /// The name of the new host.
     pub name: String,
     /// The host that gave the token.
@@ -209,7 +209,7 @@ pub(crate) async fn accept(
 /// What a new host gets first. The secret files follow, each in a message of its own.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct Welcome {
+pub(crate) struct Welcome {
     /// The configuration with the new host.
     pub file: String,
     /// The paths of the files with keys and passwords.
@@ -430,14 +430,16 @@ fn welcome(file: String, had_lease: bool) -> io::Result<(Welcome, Vec<Zeroizing<
 
 /// A new host that has the configuration.
 #[derive(Debug)]
-pub struct Joining(Connection);
+pub(crate) struct Joining(Connection);
 
 impl Joining {
     /// Fetches the configuration and the files with keys and passwords.
     ///
     /// # Errors
     /// The other host does not answer, or the token is not valid.
-    pub async fn begin(token: &Token) -> io::Result<(Self, Welcome, Vec<Zeroizing<Vec<u8>>>)> {
+    pub(crate) async fn begin(
+        token: &Token,
+    ) -> io::Result<(Self, Welcome, Vec<Zeroizing<Vec<u8>>>)> {
         let fetch = async {
             let vrf = vrf::towards(token.host.ip());
             let mut retries = 0..RETRIES;
@@ -466,7 +468,7 @@ impl Joining {
     ///
     /// # Errors
     /// The connection broke.
-    pub async fn finish(mut self) -> io::Result<Result<ApplyReport, String>> {
+    pub(crate) async fn finish(mut self) -> io::Result<Result<ApplyReport, String>> {
         self.0.send(&[]).await?;
         let answer = timeout(APPLY, self.0.receive(MESSAGE)).await??;
         Ok(serde_json::from_slice(&answer)?)

@@ -2,6 +2,6 @@
 
 pub(crate) mod change_lock;
 pub(crate) mod exchange;
-pub mod joining;
+pub(crate) mod joining;
 pub(crate) mod listener;
 pub(crate) mod node;

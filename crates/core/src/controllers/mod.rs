@@ -13,7 +13,7 @@ pub mod hiccups;
 pub mod holders;
 pub mod kernel;
 pub mod lease;
-pub mod move_watch;
+pub(crate) mod move_watch;
 pub mod notices;
 pub mod pairs;
 pub mod proxy_failures;

@@ -1,4 +1,4 @@
-//! Whether this host drains when it gives the group away. The rest of this folder prepares that with the
+//! Whether this host drains when it gives the group away. `controllers::drain` prepares that with the
 //! other nodes, and ends it.
 
 use vipd_data::status::reason::Reason;

@@ -6,7 +6,7 @@ pub mod connections;
 pub mod departure;
 pub mod health;
 pub mod lease;
-pub mod lifecycle;
+pub(crate) mod lifecycle;
 pub mod limits;
 pub mod out;
 pub mod pair;

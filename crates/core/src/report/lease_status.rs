@@ -26,7 +26,7 @@ const USUAL_ADMISSION: Duration = Duration::from_secs(5);
 
 /// The voters of a cluster, as seen by one of them (a node or a witness).
 #[derive(Clone, Copy, Debug)]
-pub struct LeaseView<'a> {
+pub(crate) struct LeaseView<'a> {
     /// The configuration in force.
     pub config: &'a Config,
     /// The lease of that voter.
@@ -168,7 +168,7 @@ impl<'a> LeaseView<'a> {
     }
 
     /// The state of the voters.
-    pub fn voting(&self, now: Instant) -> VotingStatus {
+    pub(crate) fn voting(&self, now: Instant) -> VotingStatus {
         let lease = self.lease;
         let file = lease.file_voters();
         let waits_for = self.other_voters().filter(|(_, _, e)| !e.file_has(file));
@@ -274,7 +274,7 @@ impl<'a> LeaseView<'a> {
     }
 
     /// The lease of the group at `place`; `priority` is this host's, `None` on a witness.
-    pub fn group(
+    pub(crate) fn group(
         &self,
         now: Instant,
         place: FilePlace,
@@ -468,7 +468,7 @@ impl<'a> LeaseView<'a> {
 
     /// Problems that keep this host or another one from voting or from holding a group. This host
     /// has been running since `started`.
-    pub fn conditions(&self, now: Instant, started: Instant) -> Vec<Condition> {
+    pub(crate) fn conditions(&self, now: Instant, started: Instant) -> Vec<Condition> {
         let lease = self.lease;
         let mut found = self.refused_voters(now);
         found.extend(self.silent_voters(now, started));

@@ -2,7 +2,7 @@
 
 mod backends;
 pub(crate) mod explain;
-pub mod lease_status;
+pub(crate) mod lease_status;
 mod pair_status;
 mod peers;
 mod readiness;

@@ -24,7 +24,7 @@ pub enum FenceReason {
 
 impl FenceReason {
     /// The reason as a phrase that follows the node's name.
-    pub const fn words(self) -> &'static str {
+    pub(crate) const fn words(self) -> &'static str {
         match self {
             Self::Lost => "is unreachable and may still serve",
             Self::Stuck => "cannot release an address or stop its proxy",

@@ -499,7 +499,7 @@ pub enum Power {
 /// An output of the core.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// Send an advert of an election. [`vipd_core::Node::emit`] returns its bytes and destinations.
+    /// Send an advert of an election. `Node::emit` returns its bytes and destinations.
     Advertise {
         /// The group.
         group: GroupId,

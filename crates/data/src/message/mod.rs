@@ -175,7 +175,7 @@ impl Action {
     }
 }
 
-/// Why a host gives no [`Answer`] if it knows none of the keys of this one.
+/// Why a host gives no answer if it knows none of the keys of this one.
 pub const KEY_REFUSED: &str = "it does not accept the key";
 /// What is wrong with a fence device whose "off" is not believed.
 pub const FALSE_OFF: &str = "it said \"off\" while the host was running, so its \"off\" \

@@ -9,7 +9,7 @@ use vipd_formats::wire::peer::moved::Cause;
 use crate::message::duration::format_in_sentence;
 
 /// Where a group is now and why, as a complete sentence. `from` is the previous holder.
-pub fn describe_move(to: &str, from: Option<&str>, cause: Cause, words: &str) -> String {
+pub(crate) fn describe_move(to: &str, from: Option<&str>, cause: Cause, words: &str) -> String {
     let (is_known, from) = (from.is_some(), from.unwrap_or("the previous holder"));
     let detail = if words.is_empty() { String::new() } else { format!(": {words}") };
     let why = match cause {

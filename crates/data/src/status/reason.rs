@@ -1,4 +1,4 @@
-//! Why a group is in its role on this node. [`why`](vipd_core::group::why) turns the reason into text, and the
+//! Why a group is in its role on this node. The core's `group::why` turns the reason into text, and the
 //! cause that other nodes get is derived from it.
 
 use std::fmt;
@@ -192,7 +192,7 @@ pub enum LossReason {
 
 impl LossReason {
     /// The reason as a sentence.
-    pub const fn words(self) -> &'static str {
+    pub(crate) const fn words(self) -> &'static str {
         match self {
             Self::Unrenewed => "no majority of the voters renewed the lease in time",
             Self::Paused => "the lease ended while this host or vipd was paused",

@@ -38,7 +38,7 @@ impl Lease {
     /// The default of [`queue`](Self::queue).
     pub const QUEUE: Duration = Duration::from_millis(20);
     /// The shortest term. Only hosts that never pause for more than 12 ms can keep it.
-    pub const SHORTEST: Duration = Duration::from_millis(20);
+    pub(crate) const SHORTEST: Duration = Duration::from_millis(20);
     /// The longest term. The addresses of a failed holder are unavailable for even longer.
     pub const LONGEST: Duration = Duration::from_secs(10);
     /// The minimum time for a restart of the daemon in the first record, on which hosts of every
@@ -201,7 +201,7 @@ impl Lease {
 
     /// The average time until a failed holder can be replaced. Its votes were given up to one
     /// [`renewal_interval`](Self::renewal_interval) before the failure.
-    pub fn average_failover(&self) -> Duration {
+    pub(crate) fn average_failover(&self) -> Duration {
         self.vote.saturating_sub(self.renewal_interval() / 2)
     }
 }

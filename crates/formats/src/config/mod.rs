@@ -63,7 +63,7 @@ pub use sections::fence::{
 };
 pub use sections::group::{Address, Announce, Checksum, Group, Router, Safety, Transport};
 pub use sections::hook::{Hook, HookKind, On, Style};
-pub use sections::http::HttpServer;
+pub(crate) use sections::http::HttpServer;
 pub use sections::proxy::{Proxy, ProxyKind, Run};
 pub use sections::routing::{Net, Route, RouteKind, Rule};
 pub use sections::sessions::{Sessions, Tls};

@@ -9,9 +9,9 @@ use super::ip::ICMPV6;
 use crate::types::Mac;
 
 /// An ARP frame, padded to the 60 bytes that Ethernet requires.
-pub type ArpFrame = [u8; 60];
+pub(crate) type ArpFrame = [u8; 60];
 /// A neighbour solicitation or advertisement with one option.
-pub type NdFrame = [u8; 86];
+pub(crate) type NdFrame = [u8; 86];
 
 /// What precedes the operation in an ARP frame, after the two Ethernet addresses: the type ARP,
 /// hardware Ethernet, protocol IPv4, and the lengths of their addresses (RFC 826).
@@ -234,11 +234,11 @@ impl LinkLayer {
 
 /// One instruction of classic BPF, with the fields of the kernel's `struct sock_filter`: code, jump
 /// if true, jump if false, operand.
-pub type Instruction = (u16, u8, u8, u32);
+pub(crate) type Instruction = (u16, u8, u8, u32);
 
 /// The most virtual addresses that [`arp_filter`] watches. This keeps the program well below the
 /// kernel's limits on length (4096) and option memory.
-pub const MAX_WATCHED: usize = 256;
+pub(crate) const MAX_WATCHED: usize = 256;
 
 pub(super) const LOAD_WORD: u16 = 0x20;
 pub(super) const LOAD_HALF: u16 = 0x28;

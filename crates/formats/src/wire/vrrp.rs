@@ -524,12 +524,6 @@ pub fn max_addresses(family: Family, mtu: u32) -> u8 {
     u8::try_from(room / address_len(family)).unwrap_or(u8::MAX)
 }
 
-/// The link-local address of an IPv6 virtual router: the modified EUI-64 (RFC 4291 §A) of its
-/// virtual MAC 00-00-5E-00-02-{VRID} (RFC 9568 §7.3).
-pub const fn link_local(vrid: VrId) -> Ipv6Addr {
-    Ipv6Addr::new(0xfe80, 0, 0, 0, 0x0200, 0x5eff, 0xfe00, 0x0200 | vrid.get() as u16)
-}
-
 /// 224.0.0.18 (RFC 9568 §5.1.1.2).
 pub const MULTICAST_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 18);
 
@@ -728,7 +722,7 @@ mod tests {
             ),
             ("padded", |_, b| b.push(0), Ok(())),
         ];
-        let ips = [link_local(VrId::new(7).unwrap()).into(), VIP6];
+        let ips = [Ipv6Addr::new(0xfe80, 0, 0, 0, 0x0200, 0x5eff, 0xfe00, 0x0207).into(), VIP6];
         let good = emitted(&template(Version::V3, &ips, None), Flavour::Plain);
         check(&good, meta(SRC6), &expect(Version::V3, None), rows);
     }
@@ -775,9 +769,8 @@ mod tests {
 
     #[test]
     fn the_link_local_address_is_told_by_its_place() {
-        let local = IpAddr::V6(link_local(VrId::new(7).unwrap()));
+        let local = IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0x0200, 0x5eff, 0xfe00, 0x0207));
         assert_eq!(local.to_string(), "fe80::200:5eff:fe00:207");
-        assert_eq!(link_local(VrId::new(255).unwrap()).to_string(), "fe80::200:5eff:fe00:2ff");
         for (ips, first) in [([local, VIP6], true), ([VIP6, local], false)] {
             let bytes = emitted(&template(Version::V3, &ips, None), Flavour::Plain);
             let advert = parse(&meta(SRC6), &expect(Version::V3, None), &bytes).unwrap();

@@ -99,7 +99,7 @@ fn check_secrets(device: &Device) -> Problems {
 }
 
 /// Whether the agent exposes its password: it runs ipmitool, which has it on its command line.
-pub fn exposes_password(device: &Device) -> bool {
+pub(crate) fn exposes_password(device: &Device) -> bool {
     const AGENTS: [&str; 8] = [
         "fence_ipmilan",
         "fence_ipmilanplus",

@@ -73,7 +73,7 @@ impl Metadata {
 
     /// Whether `value` switches off an option that is off by default. It must be left out: many
     /// agents only test whether an option is there, so that `0` would switch it on.
-    pub fn is_off_unless_given(&self, name: &str, value: &str) -> bool {
+    pub(crate) fn is_off_unless_given(&self, name: &str, value: &str) -> bool {
         let is_false = |text: &str| ["0", "no", "off", "false"].contains(&&*text.to_lowercase());
         let option = self.parameter(name).filter(|parameter| parameter.kind == Kind::Bool);
         is_false(value)

@@ -61,7 +61,7 @@ use object::Object;
 use pins::Maps;
 
 /// The longest time for which a slot can be opened. The BPF program has the same limit.
-pub const MAX_OPEN: Duration = Duration::from_mins(1);
+pub(crate) const MAX_OPEN: Duration = Duration::from_mins(1);
 
 /// How far the two clocks may differ, because they cannot be read at the same moment.
 const CLOCK_TOLERANCE: Duration = Duration::from_millis(1);

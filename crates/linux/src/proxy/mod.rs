@@ -34,7 +34,7 @@ pub use unit::{Bus, Unmanageable, may_manage, why_not_startable, without_process
 
 /// How long an answer may take beyond its limit: for one call to a bus that does not answer, or
 /// until a killed process is gone.
-pub const GRACE: Duration = Duration::from_secs(1);
+pub(crate) const GRACE: Duration = Duration::from_secs(1);
 
 /// How long a proxy has to end after SIGTERM before it is killed, for the order `Kill`.
 const KILL_GRACE: Duration = Duration::from_millis(100);

@@ -50,7 +50,7 @@ pub fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
 ///
 /// # Errors
 /// The disk failed; the old content is still there.
-pub fn replace_with(
+pub(crate) fn replace_with(
     path: &Path,
     mode: u32,
     content: impl FnOnce(&str) -> Vec<u8>,
@@ -65,7 +65,10 @@ pub fn replace_with(
 ///
 /// # Errors
 /// The file cannot be written; the old content is still there.
-pub fn replace_unsynced(path: &Path, content: impl FnOnce(&str) -> Vec<u8>) -> io::Result<()> {
+pub(crate) fn replace_unsynced(
+    path: &Path,
+    content: impl FnOnce(&str) -> Vec<u8>,
+) -> io::Result<()> {
     let (mut file, new) = successor(path, 0o600)?;
     file.write_all(&content(&identity(&file)?))?;
     fs::rename(new, path)
@@ -92,7 +95,7 @@ fn fill(mut new: fs::File, bytes: &[u8], from: &Path, to: &Path) -> io::Result<(
 ///
 /// # Errors
 /// The disk failed.
-pub fn sync_directory(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
     fs::File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
 }
@@ -110,7 +113,7 @@ pub fn keep_reserve(reserve: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// There is no reserve, or the disk failed; the old content is still there.
-pub fn replace_with_reserve(
+pub(crate) fn replace_with_reserve(
     path: &Path,
     reserve: &Path,
     content: impl FnOnce(&str) -> Vec<u8>,
@@ -154,7 +157,7 @@ fn generation(file: &fs::File) -> libc::c_ulong {
 ///
 /// # Errors
 /// The disk failed, or this process may not replace the file; the old content is still there.
-pub fn rewrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn rewrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let path = &fs::canonicalize(path)?;
     let old = fs::metadata(path)?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();

@@ -159,13 +159,6 @@ impl EventLog {
         id
     }
 
-    /// How many events of this run are no longer kept.
-    pub fn dropped(&self) -> u64 {
-        let kept = self.lock().iter().filter(|record| record.id > self.base).count();
-        let kept = u64::try_from(kept).unwrap_or(u64::MAX);
-        (*self.last.borrow() - self.base).saturating_sub(kept)
-    }
-
     /// Returns the requested events, without waiting.
     pub fn page(&self, query: EventQuery<'_>) -> Page {
         let records = self.lock();
@@ -310,7 +303,6 @@ mod tests {
     #[test]
     fn a_full_log_drops_the_oldest_events_and_counts_them() {
         let log = log(CAPACITY + 10);
-        assert_eq!(log.dropped(), 10);
         let page = log.page(EventQuery { after: Some(1004), limit: 1, group: None });
         assert_eq!((ids(&page), page.missed), (vec![1011], 6));
         let page = log.page(EventQuery { after: Some(1010), limit: 1, group: None });

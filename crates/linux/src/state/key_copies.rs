@@ -23,7 +23,7 @@ use crate::system::{file, image};
 use super::{durable, private};
 
 /// Only keys in this directory are copied: whoever may apply a file can name any path in it.
-pub const ORIGINALS: &str = "/etc/vipd";
+pub(crate) const ORIGINALS: &str = "/etc/vipd";
 /// The largest file that can be one of keys.
 const LONGEST: u64 = 1 << 16;
 /// Ends the name of a file that says why its original was not copied.
@@ -145,7 +145,7 @@ pub fn awaits_copy(path: &Path) -> bool {
 }
 
 /// Whether this process lacks the right to read `path`.
-pub fn is_denied(path: &Path) -> bool {
+pub(crate) fn is_denied(path: &Path) -> bool {
     file::open(path).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
 }
 

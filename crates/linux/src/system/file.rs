@@ -82,7 +82,7 @@ pub fn read(path: &Path, longest: u64) -> io::Result<Vec<u8>> {
 ///
 /// # Errors
 /// As [`read`], or it is a link.
-pub fn read_no_link(path: &Path, longest: u64) -> io::Result<Vec<u8>> {
+pub(crate) fn read_no_link(path: &Path, longest: u64) -> io::Result<Vec<u8>> {
     let flags = libc::O_NONBLOCK | libc::O_NOCTTY | libc::O_NOFOLLOW;
     read_all(regular(File::options().read(true).custom_flags(flags).open(path)?)?, longest)
 }

@@ -10,9 +10,9 @@ use std::sync::LazyLock;
 use nix::unistd::{Gid, geteuid, setgroups};
 
 /// The user and the group of the daemon in the image. `scripts/image.sh` has the same numbers.
-pub const DAEMON: u32 = 8112;
+pub(crate) const DAEMON: u32 = 8112;
 /// The user and the group of scripts.
-pub const COMMANDS: u32 = 8113;
+pub(crate) const COMMANDS: u32 = 8113;
 /// The group of the daemon's socket.
 const MONITOR: u32 = 8114;
 
@@ -35,7 +35,7 @@ pub fn join_groups() {
 ///
 /// # Errors
 /// It has another owner, or is read-only.
-pub fn share(path: &Path, mode: u32) -> io::Result<()> {
+pub(crate) fn share(path: &Path, mode: u32) -> io::Result<()> {
     chown(path, None, Some(DAEMON))?;
     fs::set_permissions(path, Permissions::from_mode(fs::metadata(path)?.mode() | mode))
 }

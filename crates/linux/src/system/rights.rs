@@ -53,14 +53,14 @@ pub fn become_service() -> io::Result<Rights> {
 ///
 /// # Errors
 /// The kernel refuses.
-pub fn drop_capabilities() -> io::Result<()> {
+pub(crate) fn drop_capabilities() -> io::Result<()> {
     let none = CapabilitySet::empty();
     let sets = CapabilitySets { effective: none, permitted: none, inheritable: none };
     Ok(set_capabilities(None, sets)?)
 }
 
 /// Whether this thread may change to any user.
-pub fn may_change_user() -> bool {
+pub(crate) fn may_change_user() -> bool {
     capabilities(None)
         .is_ok_and(|own| own.effective.contains(CapabilitySet::SETUID | CapabilitySet::SETGID))
 }

@@ -3,7 +3,6 @@
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 
 use nix::sys::eventfd::{EfdFlags, EventFd};
@@ -23,7 +22,7 @@ impl Waker {
     }
 
     /// Makes the descriptor readable.
-    pub fn wake(&self) {
+    pub(crate) fn wake(&self) {
         // This fails only if the counter is full, and then the descriptor is readable already.
         let _ = self.0.write(1);
     }
@@ -48,9 +47,8 @@ impl AsFd for Waker {
 pub fn mailbox<T>(limit: usize) -> io::Result<(Sender<T>, Receiver<T>)> {
     let (queue, outlet) = mpsc::sync_channel(limit);
     let waker = Waker::new()?;
-    let dropped = Arc::new(AtomicU64::new(0));
-    let sender = Sender { queue, waker: waker.clone(), dropped: Arc::clone(&dropped) };
-    Ok((sender, Receiver { queue: outlet, waker, dropped }))
+    let sender = Sender { queue, waker: waker.clone() };
+    Ok((sender, Receiver { queue: outlet, waker }))
 }
 
 /// The sending end.
@@ -58,16 +56,11 @@ pub fn mailbox<T>(limit: usize) -> io::Result<(Sender<T>, Receiver<T>)> {
 pub struct Sender<T> {
     queue: mpsc::SyncSender<T>,
     waker: Waker,
-    dropped: Arc<AtomicU64>,
 }
 
 impl<T> Clone for Sender<T> {
     fn clone(&self) -> Self {
-        Self {
-            queue: self.queue.clone(),
-            waker: self.waker.clone(),
-            dropped: Arc::clone(&self.dropped),
-        }
+        Self { queue: self.queue.clone(), waker: self.waker.clone() }
     }
 }
 
@@ -85,7 +78,7 @@ impl<T> Sender<T> {
     /// Sends `value` without waiting.
     ///
     /// # Errors
-    /// There is no room: returns `value` and counts it as dropped.
+    /// There is no room: returns `value`.
     pub fn try_send(&self, value: T) -> Result<(), Full<T>> {
         match self.queue.try_send(value) {
             Ok(()) => {
@@ -93,7 +86,6 @@ impl<T> Sender<T> {
                 Ok(())
             }
             Err(mpsc::TrySendError::Full(value) | mpsc::TrySendError::Disconnected(value)) => {
-                self.dropped.fetch_add(1, Ordering::Relaxed);
                 Err(Full(value))
             }
         }
@@ -115,7 +107,6 @@ impl<T> Sender<T> {
 pub struct Receiver<T> {
     queue: mpsc::Receiver<T>,
     waker: Waker,
-    dropped: Arc<AtomicU64>,
 }
 
 impl<T> Receiver<T> {
@@ -128,11 +119,6 @@ impl<T> Receiver<T> {
             self.waker.wake();
         }
         taken
-    }
-
-    /// How many values were dropped.
-    pub fn dropped(&self) -> u64 {
-        self.dropped.load(Ordering::Relaxed)
     }
 }
 
@@ -188,7 +174,6 @@ mod tests {
         let (sender, receiver) = mailbox(1).unwrap();
         sender.try_send('a').unwrap();
         assert_eq!(sender.try_send('b'), Err(Full('b')));
-        assert_eq!(receiver.dropped(), 1);
         assert_eq!(take(&receiver, 9), ['a']);
         drop(receiver);
         assert_eq!(sender.send('c'), Err(Closed));

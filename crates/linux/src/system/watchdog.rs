@@ -53,7 +53,7 @@ pub struct Refused {
 
 /// The reason in [`Refused`].
 #[derive(Debug, thiserror::Error)]
-pub enum Why {
+pub(crate) enum Why {
     /// Another program uses it.
     #[error(
         "another program has it: is it systemd (RuntimeWatchdogSec= in system.conf), or the \

@@ -60,7 +60,12 @@ impl Contact {
 
 /// [`Applied::moved`] of the file `new`. `last` is the applied file before it, and `hosts` tell who
 /// still lacks that.
-pub fn moved(old: &Config, new: &Config, last: Option<&Applied>, hosts: &[Answer]) -> Vec<Contact> {
+pub(crate) fn moved(
+    old: &Config,
+    new: &Config,
+    last: Option<&Applied>,
+    hosts: &[Answer],
+) -> Vec<Contact> {
     let staying = new.nodes.iter().filter_map(|node| Contact::of(old, &node.name));
     let mut all: Vec<_> = staying.collect();
     if unmoved_nodes(old, new) == old.nodes.len() {
@@ -132,7 +137,7 @@ pub enum Verdict {
 
 /// Decides what a host does with the file `offered`. `own` is the last applied file that it took,
 /// and `on_disk` the hash of its file; `None` if that has mistakes or cannot be read.
-pub fn judge(own: Option<Version>, on_disk: Option<u64>, offered: &Applied) -> Verdict {
+pub(crate) fn judge(own: Option<Version>, on_disk: Option<u64>, offered: &Applied) -> Verdict {
     if own.is_some_and(|own| own >= offered.version()) {
         return Verdict::Keep;
     }
@@ -186,7 +191,7 @@ pub fn hash(text: &str) -> Option<u64> {
 }
 
 /// The files that a new one replaces: `known` ones and those of the last applied file.
-pub fn replaced(known: impl IntoIterator<Item = u64>, last: Option<&Applied>) -> Vec<u64> {
+pub(crate) fn replaced(known: impl IntoIterator<Item = u64>, last: Option<&Applied>) -> Vec<u64> {
     let last =
         last.into_iter().flat_map(|last| std::iter::once(last.hash).chain(last.replaces.clone()));
     let mut all: Vec<u64> = Vec::new();

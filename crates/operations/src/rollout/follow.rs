@@ -15,7 +15,7 @@ use super::host::{InForce, NodeHost, Request, ask, newer, newer_of_all};
 use super::report::{FileOfHost, FileState};
 
 /// How often to ask the nodes that may have a newer file, and how soon after the first time.
-pub(super) const INTERVAL: Duration = Duration::from_secs(10);
+pub const INTERVAL: Duration = Duration::from_secs(10);
 const FIRST: Duration = Duration::from_secs(1);
 /// The pause between two attempts to reach a node at its old addresses.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -42,7 +42,7 @@ impl Plan<'_> {
     ///
     /// # Errors
     /// Why the file cannot be applied.
-    pub fn report(&self, offered: &Applied) -> Result<ApplyReport, String> {
+    pub(crate) fn report(&self, offered: &Applied) -> Result<ApplyReport, String> {
         self.check_prefixes()?;
         if self.new.witnesses.len() > self.old.witnesses.len() && !self.new.needs_lease() {
             return Err(format!(

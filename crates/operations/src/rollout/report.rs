@@ -96,7 +96,7 @@ pub struct ApplyReport {
 impl ApplyReport {
     /// All hosts that run take a file, or none. Returns whether one would keep its edited file; the
     /// report then says that the others keep theirs, too.
-    pub fn call_off_if_edited(&mut self) -> bool {
+    pub(crate) fn call_off_if_edited(&mut self) -> bool {
         let Some(edited) = self.hosts.iter().find(|host| host.state == FileState::Edited) else {
             return false;
         };

@@ -70,7 +70,7 @@ impl Summary {
     }
 
     /// Whether this host hears no other one, although some of them may be running.
-    pub fn is_cut_off(&self) -> bool {
+    pub(crate) fn is_cut_off(&self) -> bool {
         let mut others = self.hosts.iter().filter(|host| host.name != self.node);
         self.unheard().next().is_some() && others.all(|host| host.state.is_gone())
     }

@@ -225,7 +225,7 @@ impl Group {
     }
 
     /// Its name and its first address, such as `lb 192.0.2.85 (+1)`.
-    pub fn title(&self) -> String {
+    pub(crate) fn title(&self) -> String {
         // vipd adds a link-local address to each group with IPv6, and no client uses it.
         let mut shown: Vec<_> = self.addresses.iter().collect();
         if shown.iter().any(|address| !address.starts_with("fe80:")) {
@@ -324,7 +324,7 @@ impl HostState {
 
 impl HostState {
     /// Whether the host is down or unreachable, so that its last report is out of date.
-    pub const fn is_gone(self) -> bool {
+    pub(crate) const fn is_gone(self) -> bool {
         matches!(self, Self::Silent | Self::Refused | Self::Stopped | Self::Off | Self::Booting)
     }
 }
@@ -355,7 +355,7 @@ pub struct Problem {
 
 impl Problem {
     /// Whether it is a warning or an error about this group, or about the whole host.
-    pub fn troubles(&self, group: &str) -> bool {
+    pub(crate) fn troubles(&self, group: &str) -> bool {
         let is_about = self.groups.is_empty() || self.groups.iter().any(|name| name == group);
         is_about && self.severity >= Level::Warn
     }
@@ -371,7 +371,7 @@ impl Problem {
     }
 
     /// Whether it is this condition, or its cause.
-    pub fn includes(&self, name: &Name) -> bool {
+    pub(crate) fn includes(&self, name: &Name) -> bool {
         self.name == name.as_str() || self.explains.iter().any(|effect| effect == name.as_str())
     }
 }

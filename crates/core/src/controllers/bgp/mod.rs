@@ -1,7 +1,7 @@
 //! The BGP speaker. Every node keeps its sessions up, and the holder of a group announces its addresses.
 //!
 //! Each holder has a higher epoch than the one before, and so a lower MED. Routers prefer its route at
-//! once, although that of a dead holder stays until its hold time is over. [`Config::bgp_wait`] says
+//! once, although that of a dead holder stays until its hold time is over. `Config::bgp_wait` says
 //! where they cannot.
 
 mod session;

@@ -9,7 +9,6 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `question` | counts attempts and answers |
 //! | `address` | the questions for one address, and when a backup can judge |
 //! | `ports` | the TCP ports that are tried |
 //! | `lookout` | the sample of a group's addresses |

@@ -1,8 +1,7 @@
 //! What operators order with `vipctl`.
 //!
-//! [`requests`] decides whether a command is possible now. `moves` carries out moves and drills.
-//! `decisions` shares standby, bans and maintenance between the nodes, and `limits` says what they
-//! forbid one group. [`rollout`] brings a new configuration to all hosts.
+//! `moves` carries out moves and drills. `decisions` shares standby, bans and maintenance between the nodes.
+//! Whether a command is possible at all is decided from the status, in `vipd_operations`.
 
 pub(crate) mod decisions;
 pub(crate) mod moves;

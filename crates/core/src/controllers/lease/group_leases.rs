@@ -65,7 +65,8 @@ impl GroupLeases {
                 lease.resume(now, place, open);
             }
         }
-        let lent = start.lent.as_deref().map(|name| host.voter_ix(name));
+        let lent =
+            start.lent.as_deref().map(|name| host.voter_ix(name).unwrap_or(VoterIx::UNKNOWN));
         let borrowed = start.borrowed.iter().filter_map(|name| host.voter_ix(name));
         lease.resume_loans(now, lent, borrowed.fold(Voters::NONE, Voters::with));
         // A run that has served or borrowed a vote has met a majority, even if it could not store that.

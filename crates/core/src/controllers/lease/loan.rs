@@ -53,7 +53,7 @@ impl Loan {
     pub(crate) fn unnamed_borrower(&self, host: &Host) -> Option<&String> {
         self.lent_to
             .as_ref()
-            .filter(|_| host.lease().is_some_and(|lease| lease.lent() == Some(None)))
+            .filter(|_| host.lease().is_some_and(|lease| lease.lent() == Some(VoterIx::UNKNOWN)))
     }
 
     /// Continues to lend this node's vote. Returns whether the stop has to wait for that.

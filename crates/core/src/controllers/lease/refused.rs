@@ -15,7 +15,7 @@ const LIFETIME: Duration = Duration::from_secs(3);
 
 /// The voters whose messages were refused lately.
 #[derive(Clone, Debug, Default)]
-pub struct RefusedVoters(BTreeMap<VoterIx, Refused>);
+pub(crate) struct RefusedVoters(BTreeMap<VoterIx, Refused>);
 
 #[derive(Clone, Copy, Debug)]
 struct Refused {
@@ -26,7 +26,7 @@ struct Refused {
 
 impl RefusedVoters {
     /// A message from the address of a voter was refused.
-    pub fn add(&mut self, now: Instant, from: VoterIx, why: Mismatch) {
+    pub(crate) fn add(&mut self, now: Instant, from: VoterIx, why: Mismatch) {
         let since = self.get(now, from).map_or(now, |(_, since)| since);
         self.0.insert(from, Refused { since, last: now, why });
     }

@@ -1,10 +1,10 @@
 //! The connections of clients.
 //!
-//! `retention` decides whether a host that stops serving keeps or ends them, and `stale_sessions` ends
+//! `retention` decides whether a host that stops serving keeps or ends them, and `controllers::stale_sessions` ends
 //! what a dead holder has left in the database.
 //!
 //! The other files make the connections known to all nodes, so that a new holder can reset those of the
-//! previous one. The service runtime keeps these tables, because [`Node`](super::Node) has no time for them.
+//! previous one. The service runtime keeps these tables, because [`Node`](crate::Node) has no time for them.
 
 mod peers;
 mod reset;
@@ -22,7 +22,7 @@ use vipd_formats::types::Instant;
 use vipd_formats::wire::peer::connections::{ALL_BUCKETS, Connection};
 
 /// The maximum number of connections that a holder reports.
-pub const MAX_CONNECTIONS: usize = 125_000;
+pub(crate) const MAX_CONNECTIONS: usize = 125_000;
 
 /// Connections by bucket, each with the time when this node first saw it.
 #[derive(Debug)]

@@ -255,14 +255,14 @@ impl Debounce {
 
     /// The same for a run that got no answer in time. The network may only have paused, so the
     /// check fails only by a run that `began` when the silence had already lasted for `patience`.
-    pub fn end_unanswered(&mut self, began: Instant, patience: Duration) -> bool {
+    pub(crate) fn end_unanswered(&mut self, began: Instant, patience: Duration) -> bool {
         let since = *self.silent_since.get_or_insert(began);
         self.finish(Some(false), began >= since + patience)
     }
 
     /// Whether to repeat a failed run that ended `overrun` after its time limit, instead of counting
     /// it. That happens only once in a row, so that a check can still fail on an overloaded host.
-    pub fn discards(&mut self, overrun: Duration) -> bool {
+    pub(crate) fn discards(&mut self, overrun: Duration) -> bool {
         overrun >= OVERRUN && !std::mem::replace(&mut self.has_discarded, true)
     }
 
@@ -272,7 +272,7 @@ impl Debounce {
     }
 
     /// Since when no run has got an answer.
-    pub fn silent_since(&self) -> Option<Instant> {
+    pub(crate) fn silent_since(&self) -> Option<Instant> {
         self.silent_since
     }
 

@@ -63,13 +63,13 @@ impl Lease {
     }
 
     /// Whether a group may serve more addresses than at the last call.
-    pub fn take_addresses_added(&mut self) -> bool {
+    pub(crate) fn take_addresses_added(&mut self) -> bool {
         std::mem::take(&mut self.addresses_added)
     }
 
     /// Adopts the groups and addresses of a new file; `kept` maps the old positions of groups to
     /// the new ones. Addresses that stay are served without interruption.
-    pub fn regroup(
+    pub(crate) fn regroup(
         &mut self,
         now: Instant,
         setup: &Setup,

@@ -15,7 +15,7 @@ use super::{GroupLease, Lease, LeaseKey};
 impl Lease {
     /// Sets for each group the groups that it is kept together with, and those that it is kept
     /// apart from.
-    pub fn set_affinity(
+    pub(crate) fn set_affinity(
         &mut self,
         [affinity, anti_affinity]: [BTreeMap<FilePlace, Vec<FilePlace>>; 2],
     ) {
@@ -55,7 +55,7 @@ impl Lease {
 
     /// How many groups that are kept apart from `group` this node holds, is being given, or
     /// requests first.
-    pub fn own_conflicts(&self, now: Instant, group: impl Into<LeaseKey>) -> usize {
+    pub(crate) fn own_conflicts(&self, now: Instant, group: impl Into<LeaseKey>) -> usize {
         let group = group.into();
         let has = |other: &LeaseKey| {
             self.group_leases.get(other).is_some_and(|lease| {

@@ -77,7 +77,7 @@ impl Lease {
     }
 
     /// Whether this host has heard a majority of its file since its boot, or the others were off.
-    pub fn has_met_majority(&self) -> bool {
+    pub(crate) fn has_met_majority(&self) -> bool {
         self.boot.alone.is_none()
     }
 

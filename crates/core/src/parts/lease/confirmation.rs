@@ -23,7 +23,7 @@ pub(super) struct Confirmations {
 
 impl Lease {
     /// Whether this host can only serve after silent hosts have returned or are confirmed to be off.
-    pub fn needs_confirmation(&self, now: Instant) -> bool {
+    pub(crate) fn needs_confirmation(&self, now: Instant) -> bool {
         let borrows_enough = self.borrowed() != Voters::NONE && self.reaches_majority(now);
         if self.is_pair() || borrows_enough || self.silent_voters(now).next().is_none() {
             return false;
@@ -33,7 +33,7 @@ impl Lease {
 
     /// Whether a confirmation is needed but cannot help, because a voter has left the file. A new era
     /// needs every voter to be heard or confirmed to be off.
-    pub fn misses_removed_voter(&self, now: Instant) -> bool {
+    pub(crate) fn misses_removed_voter(&self, now: Instant) -> bool {
         let mut voters = self.record().into_iter().flat_map(|r| r.voters.union(&r.next));
         self.needs_confirmation(now) && voters.any(|voter| !self.names.contains(&voter.name))
     }
@@ -48,14 +48,17 @@ impl Lease {
     }
 
     /// The voters that run but have lost their disks. They vote again when the others have added them.
-    pub fn voters_without_disk(&self, now: Instant) -> impl Iterator<Item = VoterIx> + use<> {
+    pub(crate) fn voters_without_disk(
+        &self,
+        now: Instant,
+    ) -> impl Iterator<Item = VoterIx> + use<> {
         let present = self.present_voters(now);
         self.heard(now).intersection(self.quorum.voters()).iter().filter(move |v| !present.has(*v))
     }
 
     /// For the voters, and during a change also for the next ones: whose votes this host can get now,
     /// and how many it needs.
-    pub fn majorities(&self, now: Instant) -> impl Iterator<Item = (Voters, usize)> + use<> {
+    pub(crate) fn majorities(&self, now: Instant) -> impl Iterator<Item = (Voters, usize)> + use<> {
         let (votes, is_settled) =
             (self.present_voters(now).union(self.borrowed()), self.is_settled());
         let sets = self.quorum.sets().filter(move |_| is_settled);
@@ -63,7 +66,7 @@ impl Lease {
     }
 
     /// A silent host is off. That counts for the time `valid`, or until the host is heard.
-    pub fn confirm_off(&mut self, now: Instant, host: VoterIx, valid: Duration) {
+    pub(crate) fn confirm_off(&mut self, now: Instant, host: VoterIx, valid: Duration) {
         if let Some(name) = self.names.get(host.index()) {
             self.confirmations.own.insert(*name, now + valid);
             self.heartbeat_at = now;

@@ -59,7 +59,7 @@ impl Lease {
 
     /// Whether this voter's next report can go with its answer to `message`. It does that while it
     /// holds nothing, which saves it and the holder a wake-up.
-    pub fn may_hasten_heartbeat(&self, now: Instant, message: &Message) -> bool {
+    pub(crate) fn may_hasten_heartbeat(&self, now: Instant, message: &Message) -> bool {
         let is_request = |entry: &Entry| matches!(entry.payload, Payload::Request { .. });
         now + self.terms.renewal_interval() >= self.heartbeat_at
             && message.entries.iter().any(is_request)
@@ -67,7 +67,7 @@ impl Lease {
     }
 
     /// Makes [`Lease::tick`] due now.
-    pub fn hasten_heartbeat(&mut self, now: Instant) {
+    pub(crate) fn hasten_heartbeat(&mut self, now: Instant) {
         (self.heartbeat_at, self.hastened_at.0) = (now, Some(now));
     }
 
@@ -81,12 +81,12 @@ impl Lease {
     }
 
     /// When this node next reports its state to every voter.
-    pub fn heartbeat_at(&self) -> Instant {
+    pub(crate) fn heartbeat_at(&self) -> Instant {
         self.heartbeat_at
     }
 
     /// When this node next reports its state to any voter.
-    pub fn next_report(&self) -> Instant {
+    pub(crate) fn next_report(&self) -> Instant {
         self.call_at.0.map_or(self.heartbeat_at, |at| at.min(self.heartbeat_at))
     }
 

@@ -15,7 +15,7 @@ impl Lease {
     /// again only after another node has taken it, or after a timeout. Returns whether the drill
     /// began: it needs a group that is held here, and votes that are not strict, as strict votes
     /// would not end.
-    pub fn fall_silent(
+    pub(crate) fn fall_silent(
         &mut self,
         now: Instant,
         group: impl Into<LeaseKey>,

@@ -252,7 +252,7 @@ impl GroupLease {
     }
 
     /// The addresses that this node requests, and may serve while it holds the group.
-    pub fn active_list(&self) -> &AddressList {
+    pub(crate) fn active_list(&self) -> &AddressList {
         self.growth.as_ref().map_or(&self.list, |growth| &growth.covered)
     }
 
@@ -266,18 +266,13 @@ impl GroupLease {
         &self.voter
     }
 
-    /// This node's lease for the group.
-    pub fn holder(&self) -> &Holder {
-        &self.holder
-    }
-
     /// How long the address did not answer when this node took over, as measured here.
-    pub fn gap(&self) -> Option<Duration> {
+    pub(crate) fn gap(&self) -> Option<Duration> {
         self.candidate.gap
     }
 
     /// The epoch that this node holds or requests.
-    pub fn epoch(&self) -> u64 {
+    pub(crate) fn epoch(&self) -> u64 {
         self.epoch
     }
 

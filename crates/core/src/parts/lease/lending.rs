@@ -48,7 +48,7 @@ enum LoanState {
 
 /// Which node gets the vote of a voter that stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Borrower {
+pub(crate) enum Borrower {
     /// The others have a majority without it, or would not have one with it.
     Nobody,
     /// This node, once it is heard again: it may have just failed.
@@ -60,43 +60,48 @@ pub enum Borrower {
 impl Lease {
     /// Restores the loan of an earlier run, and the votes that an earlier run since the last boot
     /// had borrowed.
-    pub fn resume_loans(&mut self, now: Instant, lent: Option<Option<VoterIx>>, borrowed: Voters) {
-        let lent_to = lent.map(|to| (to.unwrap_or(UNKNOWN_NODE), LoanState::LentEarlier));
+    pub(crate) fn resume_loans(
+        &mut self,
+        now: Instant,
+        lent_to: Option<VoterIx>,
+        borrowed: Voters,
+    ) {
+        let lent_to = lent_to.map(|to| (to, LoanState::LentEarlier));
         self.lending = Lending { lent_to, borrowed };
         self.resume_stopped(now, borrowed);
     }
 
     /// The votes that this node counts in addition to its own. None if a group has strict votes:
     /// there, a clean stop is a proof instead.
-    pub fn borrowed(&self) -> Voters {
+    pub(crate) fn borrowed(&self) -> Voters {
         // Each vote is counted with this, so the groups are looked at only if there is a loan.
         let borrowed = self.lending.borrowed;
         if borrowed == Voters::NONE || self.has_strict_groups() { Voters::NONE } else { borrowed }
     }
 
     /// Since when the voters whose votes are borrowed are silent.
-    pub fn silent_since(&self, now: Instant) -> Instant {
+    pub(crate) fn silent_since(&self, now: Instant) -> Instant {
         let heard = self.borrowed().iter().filter_map(|v| self.peers.get(v.index())?.last_heard());
         heard.max().unwrap_or(now)
     }
 
-    /// The node that got this voter's vote at its last stop; `Some(None)` if the current file does
-    /// not name it.
-    pub fn lent(&self) -> Option<Option<VoterIx>> {
+    /// The node that got this voter's vote at its last stop; [`VoterIx::UNKNOWN`] if the current file
+    /// does not name it.
+    pub(crate) fn lent(&self) -> Option<VoterIx> {
         let (to, since) = self.lending.lent_to?;
-        (since == LoanState::LentEarlier).then_some(Some(to).filter(|to| *to != UNKNOWN_NODE))
+        (since == LoanState::LentEarlier).then_some(to)
     }
 
     /// The proof that this voter needs before it votes for another node than the borrower. The
     /// proof names this run, so it does not end a later loan.
     pub(super) fn unresolved_loan(&self) -> Option<Unresolved> {
-        let borrower = self.lent()??;
+        let borrower = self.lent().filter(|to| *to != UNKNOWN_NODE)?;
         Some(Unresolved { nodes: Voters::NONE.with(borrower), id: GateId(!self.run.0) })
     }
 
     /// The reachable voters whose vote is lent to a node that they have not heard since, with the
     /// proof that each needs.
-    pub fn loans(&self, now: Instant) -> impl Iterator<Item = (VoterIx, Unresolved)> {
+    pub(crate) fn loans(&self, now: Instant) -> impl Iterator<Item = (VoterIx, Unresolved)> {
         let reported = self.other_voters().filter_map(move |voter| {
             let peer = &self.peers[voter.index()];
             let mut reports = self
@@ -148,7 +153,7 @@ impl Lease {
 
     /// Which node gets this vote when this voter stops. That node must have been heard after
     /// `since`.
-    pub fn borrower(&self, now: Instant, since: Instant) -> Borrower {
+    pub(crate) fn borrower(&self, now: Instant, since: Instant) -> Borrower {
         let votes = |voter: &VoterIx| {
             let peer = &self.peers[voter.index()];
             self.is_alive(now, *voter) && peer.has_digest(self.digest)
@@ -189,18 +194,18 @@ impl Lease {
     }
 
     /// Until when another node than `to` has a vote of this voter; `None` if none has.
-    pub fn others_vote_until(&self, now: Instant, to: VoterIx) -> Option<Instant> {
+    pub(crate) fn others_vote_until(&self, now: Instant, to: VoterIx) -> Option<Instant> {
         let grants = self.voters().filter_map(|(_, voter)| voter.grant(now));
         grants.filter(|grant| grant.to != to).map(|grant| grant.until).max()
     }
 
     /// From now on this voter votes only for `to`.
-    pub fn lend(&mut self, to: VoterIx) {
+    pub(crate) fn lend(&mut self, to: VoterIx) {
         self.lending.lent_to = Some((to, LoanState::Lent));
     }
 
     /// The loan could not be stored, or an operator confirmed that the borrower is off.
-    pub fn end_loan(&mut self) {
+    pub(crate) fn end_loan(&mut self) {
         self.lending.lent_to = None;
     }
 

@@ -48,7 +48,7 @@ fn last_past_round(now: Instant) -> u64 {
 
 impl Lease {
     /// The group of this host that has this list.
-    pub fn place(&self, list: ListId) -> Option<FilePlace> {
+    pub(crate) fn place(&self, list: ListId) -> Option<FilePlace> {
         self.key(list)?.place()
     }
 
@@ -158,7 +158,7 @@ impl Lease {
     }
 
     /// Of the votes for any address of a group that were not released, the one that lasts longest.
-    pub fn last_vote(&self, group: impl Into<LeaseKey>) -> Option<Grant> {
+    pub(crate) fn last_vote(&self, group: impl Into<LeaseKey>) -> Option<Grant> {
         let group = group.into();
         let group_lease = self.group_leases.get(&group)?;
         let overlapping =

@@ -175,13 +175,13 @@ impl Lease {
 
     /// What this voter has stored about the record. If it could not store its record, it is a new
     /// voter from now on.
-    pub fn stored_record(&self, now: Instant) -> StoredRecord {
+    pub(crate) fn stored_record(&self, now: Instant) -> StoredRecord {
         let new = || StoredRecord { disk: self.run_number() ^ now.nanos(), ..Default::default() };
         self.agreement.stored().cloned().unwrap_or_else(new)
     }
 
     /// Whether the voters of the record that are in this file can be a majority.
-    pub fn knows_majority(&self) -> bool {
+    pub(crate) fn knows_majority(&self) -> bool {
         self.record().is_none_or(|record| record.has_quorum_among(&self.names))
     }
 
@@ -429,7 +429,7 @@ impl Lease {
     }
 
     /// Whether the voters are changing, or will change in a moment.
-    pub fn is_changing_voters(&self, now: Instant) -> bool {
+    pub(crate) fn is_changing_voters(&self, now: Instant) -> bool {
         let others_can_decide = |hosts: Voters| self.quorum.has(hosts.without(self.me));
         // A slow disk may still be storing the record, and a strict vote cannot be lent meanwhile.
         let others_are_late = self.has_strict_groups()
@@ -442,13 +442,13 @@ impl Lease {
     }
 
     /// A hash of the voters and lease times of the file.
-    pub fn file_voters(&self) -> Digest {
+    pub(crate) fn file_voters(&self) -> Digest {
         self.file_voters
     }
 
     /// Whether the file names other voters or lease times than the record, and not yet a majority of
     /// the voters has the same.
-    pub fn waits_for_files(&self, now: Instant) -> bool {
+    pub(crate) fn waits_for_files(&self, now: Instant) -> bool {
         self.agreement.record().is_some_and(|record| {
             let named: BTreeSet<_> = record.voters.iter().map(|voter| voter.name).collect();
             let is_other = !named.iter().eq(self.names.iter().collect::<BTreeSet<_>>());

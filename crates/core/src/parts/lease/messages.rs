@@ -13,7 +13,7 @@ use super::{ChangedGroups, GroupLease, Lease, LeaseKey};
 
 impl Lease {
     /// A session with a new run of `from` began.
-    pub fn session_started(&mut self, now: Instant, from: VoterIx, out: &mut Vec<Action>) {
+    pub(crate) fn session_started(&mut self, now: Instant, from: VoterIx, out: &mut Vec<Action>) {
         // The return of the vote must be stored before anything is sent to that run.
         self.return_borrowed_vote(from, out);
         self.exchange_records(now, from, out);
@@ -35,7 +35,7 @@ impl Lease {
     }
 
     /// Two machines use the name of `from`.
-    pub fn duplicate_seen(&mut self, now: Instant, from: VoterIx) {
+    pub(crate) fn duplicate_seen(&mut self, now: Instant, from: VoterIx) {
         if let Some(peer) = self.peers.get_mut(from.index()) {
             peer.saw_duplicate(now);
         }
@@ -231,7 +231,12 @@ impl Lease {
 
     /// An operator wants to move the group to `to`. Returns whether this node holds the group and
     /// can do that.
-    pub fn order_move(&mut self, now: Instant, group: impl Into<LeaseKey>, to: VoterIx) -> bool {
+    pub(crate) fn order_move(
+        &mut self,
+        now: Instant,
+        group: impl Into<LeaseKey>,
+        to: VoterIx,
+    ) -> bool {
         let group = group.into();
         let Some(group_lease) = self.movable_group(now, group, to) else { return false };
         group_lease.pending.order(now, to);
@@ -243,7 +248,12 @@ impl Lease {
 
     /// A group that is kept together with this one is at `to`, or moves there. Returns whether this
     /// node holds this group and can follow.
-    pub fn follow_to(&mut self, now: Instant, group: impl Into<LeaseKey>, to: VoterIx) -> bool {
+    pub(crate) fn follow_to(
+        &mut self,
+        now: Instant,
+        group: impl Into<LeaseKey>,
+        to: VoterIx,
+    ) -> bool {
         let group = group.into();
         if !self.can_take(now, group, to) {
             return false;

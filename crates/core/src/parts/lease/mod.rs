@@ -23,8 +23,6 @@
 //! | `drill` | a holder that falls silent on an operator's order |
 //! | `deadlines` | when the lease must act without a message |
 //! | `setup` | the input of a new lease |
-//! | [`groups`] | connects the groups of this host with the lease |
-//! | [`audit`] | compares the traces of all hosts afterwards |
 //!
 //! `docs/internals/safety.md` proves that no two gates are open at once. The proof rests on these rules; for
 //! each of them a mutant exists that the tests must catch:
@@ -89,10 +87,10 @@ use unresolved::Proofs;
 
 pub use group_lease::{Candidate, GroupLease, PlainRole, Verdict};
 pub use lapse::{LONGEST_ISOLATION, LONGEST_SUSPENSION, PROBATION, Suspension};
-pub use lending::Borrower;
+pub(crate) use lending::Borrower;
 pub use membership::Transition;
 pub use peers::Peer;
-pub use reports::ChangedGroups;
+pub(crate) use reports::ChangedGroups;
 pub use setup::{LeaseKey, Setup};
 
 /// The lease state of one voter, for all groups.
@@ -306,49 +304,49 @@ impl Lease {
     }
 
     /// The voters heard recently, including this one.
-    pub fn heard(&self, now: Instant) -> Voters {
+    pub(crate) fn heard(&self, now: Instant) -> Voters {
         peers::heard(&self.peers, self.me, now, self.silence_limit())
     }
 
     /// The lease state of a group.
-    pub fn group_lease(&self, group: impl Into<LeaseKey>) -> Option<&GroupLease> {
+    pub(crate) fn group_lease(&self, group: impl Into<LeaseKey>) -> Option<&GroupLease> {
         let group = group.into();
         self.group_leases.get(&group)
     }
 
     /// Each voter, by its number; the entry of this voter is unused.
-    pub fn peers(&self) -> &[Peer] {
+    pub(crate) fn peers(&self) -> &[Peer] {
         &self.peers
     }
 
     /// This voter's number.
-    pub fn me(&self) -> VoterIx {
+    pub(crate) fn me(&self) -> VoterIx {
         self.me
     }
 
     /// Identifies a voter of the file by its name.
-    pub fn name_of(&self, voter: VoterIx) -> NameId {
+    pub(crate) fn name_of(&self, voter: VoterIx) -> NameId {
         self.names.get(voter.index()).copied().unwrap_or_default()
     }
 
     /// The gate that this node's leases are bound to; `None` for a witness.
-    pub fn gate(&self) -> Option<GateId> {
+    pub(crate) fn gate(&self) -> Option<GateId> {
         self.gate
     }
 
     /// This node has a gate from now on, which is closed. Without one it could only vote.
-    pub fn set_gate(&mut self, now: Instant, gate: GateId) {
+    pub(crate) fn set_gate(&mut self, now: Instant, gate: GateId) {
         self.gate = Some(gate);
         self.heartbeat_at = now;
     }
 
     /// Whether another voter was heard recently.
-    pub fn is_alive(&self, now: Instant, voter: VoterIx) -> bool {
+    pub(crate) fn is_alive(&self, now: Instant, voter: VoterIx) -> bool {
         self.peers.get(voter.index()).is_some_and(|e| e.is_alive(now, self.silence_limit()))
     }
 
     /// Whether neither this voter nor any voter that it hears has heard `voter` recently.
-    pub fn is_gone(&self, now: Instant, voter: VoterIx) -> bool {
+    pub(crate) fn is_gone(&self, now: Instant, voter: VoterIx) -> bool {
         let hears = |by: VoterIx| {
             let head = self.peers[by.index()].head();
             self.is_alive(now, by) && head.is_some_and(|head| head.heard.has(voter))
@@ -357,24 +355,24 @@ impl Lease {
     }
 
     /// Whether another node had no lease when it was last heard. With one, it would hear itself.
-    pub fn lacks_lease(&self, node: VoterIx) -> bool {
+    pub(crate) fn lacks_lease(&self, node: VoterIx) -> bool {
         let head = self.peers.get(node.index()).and_then(Peer::head);
         head.is_some_and(|head| head.heard == Voters::NONE && head.gate.is_none())
     }
 
     /// When another voter was last heard.
-    pub fn heard_at(&self, voter: VoterIx) -> Option<Instant> {
+    pub(crate) fn heard_at(&self, voter: VoterIx) -> Option<Instant> {
         self.peers.get(voter.index())?.heard()
     }
 
     /// The other voters that were not heard recently.
-    pub fn silent_voters(&self, now: Instant) -> impl Iterator<Item = VoterIx> + '_ {
+    pub(crate) fn silent_voters(&self, now: Instant) -> impl Iterator<Item = VoterIx> + '_ {
         self.other_voters().filter(move |v| !self.is_alive(now, *v))
     }
 
     /// The holder whose lease ended without a release before this node took the group, and when its
     /// gate closed, if only vipd had ended there. Returned once.
-    pub fn take_replaced_holder(
+    pub(crate) fn take_replaced_holder(
         &mut self,
         group: impl Into<LeaseKey>,
     ) -> Option<(VoterIx, Instant)> {
@@ -384,12 +382,12 @@ impl Lease {
     }
 
     /// The number of votes that make a majority.
-    pub fn majority(&self) -> usize {
+    pub(crate) fn majority(&self) -> usize {
         if self.is_settled() { self.quorum.majority() } else { self.peers.len() / 2 + 1 }
     }
 
     /// The number of hosts that vote; during a change, the old and the new ones.
-    pub fn voter_count(&self) -> usize {
+    pub(crate) fn voter_count(&self) -> usize {
         let count = |record: &Record| {
             let names = record.voters.union(&record.next).map(|voter| voter.name);
             names.collect::<BTreeSet<_>>().len()
@@ -398,22 +396,22 @@ impl Lease {
     }
 
     /// Whether this node reaches a majority of the voters, including itself and borrowed votes.
-    pub fn reaches_majority(&self, now: Instant) -> bool {
+    pub(crate) fn reaches_majority(&self, now: Instant) -> bool {
         self.quorum.has(self.heard(now).union(self.borrowed()))
     }
 
     /// Whether the record gives this host a vote.
-    pub fn has_vote(&self, host: VoterIx) -> bool {
+    pub(crate) fn has_vote(&self, host: VoterIx) -> bool {
         self.quorum.voters().has(host)
     }
 
     /// Whether these voters are a majority.
-    pub fn is_majority(&self, voters: Voters) -> bool {
+    pub(crate) fn is_majority(&self, voters: Voters) -> bool {
         self.quorum.has(voters)
     }
 
     /// The times in force.
-    pub fn terms(&self) -> &config::Lease {
+    pub(crate) fn terms(&self) -> &config::Lease {
         &self.terms
     }
 
@@ -423,22 +421,22 @@ impl Lease {
     }
 
     /// When the record in force came into force on this node.
-    pub fn digest_since(&self) -> Instant {
+    pub(crate) fn digest_since(&self) -> Instant {
         self.digest_since.0
     }
 
     /// When the current file came into force on this node.
-    pub fn file_since(&self) -> Instant {
+    pub(crate) fn file_since(&self) -> Instant {
         self.file_since.0
     }
 
     /// Whether the voters have agreed on a first record. Nobody votes before that.
-    pub fn is_settled(&self) -> bool {
+    pub(crate) fn is_settled(&self) -> bool {
         self.agreement.record().is_some()
     }
 
     /// Until when this voter grants nothing; `None` if it may grant now.
-    pub fn quiet_until(&self, now: Instant) -> Option<Instant> {
+    pub(crate) fn quiet_until(&self, now: Instant) -> Option<Instant> {
         Some(self.quiet_until).filter(|until| now < *until)
     }
 
@@ -449,7 +447,11 @@ impl Lease {
     }
 
     /// The other node that reports that it serves the group, and its rank.
-    pub fn holder(&self, now: Instant, group: impl Into<LeaseKey>) -> Option<(VoterIx, Rank)> {
+    pub(crate) fn holder(
+        &self,
+        now: Instant,
+        group: impl Into<LeaseKey>,
+    ) -> Option<(VoterIx, Rank)> {
         let group = group.into();
         let (voter, effective) = self.reported_holder(now, group)?;
         Some((voter, self.rank(now, group, voter, effective)))
@@ -465,7 +467,7 @@ impl Lease {
     }
 
     /// The other nodes that can hold the group, with their rank and whether they want it.
-    pub fn candidates(
+    pub(crate) fn candidates(
         &self,
         now: Instant,
         group: impl Into<LeaseKey>,
@@ -485,12 +487,12 @@ impl Lease {
     }
 
     /// How long a voter may be silent before it counts as unreachable.
-    pub fn silence_limit(&self) -> Duration {
+    pub(crate) fn silence_limit(&self) -> Duration {
         self.terms.silence_limit()
     }
 
     /// How late the renewals of this node have come.
-    pub fn renewals(&self) -> &Renewals {
+    pub(crate) fn renewals(&self) -> &Renewals {
         &self.renewals.0
     }
 
@@ -515,7 +517,7 @@ impl Lease {
     }
 
     /// Sets after how long this host's watchdog resets it; `None` if it is not armed.
-    pub fn set_watchdog(&mut self, watchdog: Option<Duration>) {
+    pub(crate) fn set_watchdog(&mut self, watchdog: Option<Duration>) {
         self.watchdog = watchdog;
     }
 

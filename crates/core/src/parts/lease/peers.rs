@@ -107,7 +107,7 @@ impl Drift {
 impl Peer {
     /// Handles the head of a datagram. Returns false if a later datagram arrived before: then its
     /// content is outdated.
-    pub fn receive(&mut self, now: Instant, head: Head) -> bool {
+    pub(crate) fn receive(&mut self, now: Instant, head: Head) -> bool {
         if self.head.is_some_and(|was| head.clock < was.clock) {
             return false;
         }
@@ -132,14 +132,14 @@ impl Peer {
 
     /// Whether `head` repeats the last one, apart from the time, and the last one is no older than
     /// `limit`.
-    pub fn repeats_head(&self, now: Instant, head: &Head, limit: Duration) -> bool {
+    pub(crate) fn repeats_head(&self, now: Instant, head: &Head, limit: Duration) -> bool {
         let relevant_part = |h: &Head| Head { clock: Instant::BOOT, ..*h };
         self.is_alive(now, limit)
             && self.head.as_ref().map(relevant_part) == Some(relevant_part(head))
     }
 
     /// A session with a new run began. The reports of the old run are void.
-    pub fn renewed(&mut self, now: Instant) {
+    pub(crate) fn renewed(&mut self, now: Instant) {
         let (last_heard, started) = (NotCompared(Some(now)), NotCompared(Some(now)));
         *self = Self {
             heard: Some(now),
@@ -170,12 +170,12 @@ impl Peer {
     }
 
     /// Whether vipd was being restarted there when it last got a vote.
-    pub fn announced_restart(&self) -> bool {
+    pub(crate) fn announced_restart(&self) -> bool {
         self.announced_restart.0
     }
 
     /// Its host was powered off or vipd stopped there: its reports are void.
-    pub fn host_ended(&mut self) {
+    pub(crate) fn host_ended(&mut self) {
         self.heard = None;
         self.reports.clear();
     }
@@ -187,7 +187,7 @@ impl Peer {
     }
 
     /// Since when it reports that it does not hear this voter.
-    pub fn deaf_since(&self) -> Option<Instant> {
+    pub(crate) fn deaf_since(&self) -> Option<Instant> {
         self.deaf_since.0
     }
 
@@ -209,12 +209,12 @@ impl Peer {
     }
 
     /// Whether it stopped cleanly and was not heard since.
-    pub fn is_stopped(&self) -> bool {
+    pub(crate) fn is_stopped(&self) -> bool {
         self.stopped.0.is_some_and(|at| self.heard.is_none_or(|heard| heard <= at))
     }
 
     /// It answered a request that was sent at `asked`. Answers within `prompt` count as immediate.
-    pub fn handle_answer(&mut self, now: Instant, asked: Instant, prompt: Duration) {
+    pub(crate) fn handle_answer(&mut self, now: Instant, asked: Instant, prompt: Duration) {
         let took = Some(now.since(asked)).filter(|took| *took > prompt).unwrap_or_default();
         self.loss.0.answer(asked.nanos());
         self.answer_times = [took, self.answer_times[0]];
@@ -228,7 +228,7 @@ impl Peer {
     }
 
     /// How many renewals of this node it leaves unanswered.
-    pub fn loss(&self) -> &Loss {
+    pub(crate) fn loss(&self) -> &Loss {
         &self.loss.0
     }
 
@@ -240,7 +240,7 @@ impl Peer {
 
     /// Stores its report about a group, or about a list that shares addresses with the group. If
     /// several of its lists do, the one that it holds counts.
-    pub fn store_report(
+    pub(crate) fn store_report(
         &mut self,
         now: Instant,
         group: LeaseKey,
@@ -262,37 +262,37 @@ impl Peer {
     }
 
     /// Two machines use its name.
-    pub fn saw_duplicate(&mut self, now: Instant) {
+    pub(crate) fn saw_duplicate(&mut self, now: Instant) {
         self.duplicate_at = Some(now);
     }
 
     /// When two machines were last seen using its name.
-    pub fn duplicate_at(&self) -> Option<Instant> {
+    pub(crate) fn duplicate_at(&self) -> Option<Instant> {
         self.duplicate_at
     }
 
     /// The same, as long as both machines seem to run.
-    pub fn recent_duplicate(&self, now: Instant) -> Option<Instant> {
+    pub(crate) fn recent_duplicate(&self, now: Instant) -> Option<Instant> {
         self.duplicate_at.filter(|at| now.since(*at) < DUPLICATE_LIFETIME)
     }
 
     /// Whether it was heard within `limit`.
-    pub fn is_alive(&self, now: Instant, limit: Duration) -> bool {
+    pub(crate) fn is_alive(&self, now: Instant, limit: Duration) -> bool {
         self.heard.is_some_and(|at| now <= at + limit)
     }
 
     /// When it was last heard; `None` after its host was fenced or stopped.
-    pub fn heard(&self) -> Option<Instant> {
+    pub(crate) fn heard(&self) -> Option<Instant> {
         self.heard
     }
 
     /// When its current run was first heard.
-    pub fn started(&self) -> Option<Instant> {
+    pub(crate) fn started(&self) -> Option<Instant> {
         self.started.0
     }
 
     /// When it was last heard, even if its host was fenced or stopped since.
-    pub fn last_heard(&self) -> Option<Instant> {
+    pub(crate) fn last_heard(&self) -> Option<Instant> {
         self.last_heard.0
     }
 
@@ -302,7 +302,7 @@ impl Peer {
     }
 
     /// Its last report about a group, if that is no older than `limit`.
-    pub fn report_on(
+    pub(crate) fn report_on(
         &self,
         now: Instant,
         group: impl Into<LeaseKey>,
@@ -313,12 +313,12 @@ impl Peer {
     }
 
     /// The list that its last report about a group was for.
-    pub fn report_list(&self, group: LeaseKey) -> Option<ListId> {
+    pub(crate) fn report_list(&self, group: LeaseKey) -> Option<ListId> {
         self.reports.get(&group).map(|(_, list, _)| *list)
     }
 
     /// Until when it holds a group, by its last report.
-    pub fn holds_until(&self, group: impl Into<LeaseKey>) -> Option<Instant> {
+    pub(crate) fn holds_until(&self, group: impl Into<LeaseKey>) -> Option<Instant> {
         let group = group.into();
         let (at, _, report) = self.reports.get(&group)?;
         Some(*at + report.holds).filter(|_| !report.holds.is_zero())
@@ -334,7 +334,7 @@ impl Peer {
     }
 
     /// It released a list that shares addresses with a group.
-    pub fn released_list(&mut self, group: LeaseKey, list: ListId) {
+    pub(crate) fn released_list(&mut self, group: LeaseKey, list: ListId) {
         if let Some((_, of, report)) = self.reports.get_mut(&group)
             && *of == list
         {
@@ -343,7 +343,7 @@ impl Peer {
     }
 
     /// Stores the hash of one part of its file.
-    pub fn add_config_hash(&mut self, name: u32, value: u64) {
+    pub(crate) fn add_config_hash(&mut self, name: u32, value: u64) {
         if self.config_hashes.0.len() < MAX_CONFIG_HASHES
             || self.config_hashes.0.contains_key(&name)
         {
@@ -352,33 +352,33 @@ impl Peer {
     }
 
     /// The hash of each part of its file, as far as received.
-    pub fn config_hashes(&self) -> &BTreeMap<u32, u64> {
+    pub(crate) fn config_hashes(&self) -> &BTreeMap<u32, u64> {
         &self.config_hashes.0
     }
 
     /// Since when it is known to use its current file.
-    pub fn active_since(&self) -> Option<Instant> {
+    pub(crate) fn active_since(&self) -> Option<Instant> {
         self.active_since.0
     }
 
     /// Whether it uses the record with this digest.
-    pub fn has_digest(&self, digest: Digest) -> bool {
+    pub(crate) fn has_digest(&self, digest: Digest) -> bool {
         self.head.is_some_and(|h| h.active == digest)
     }
 
     /// Whether its file has the voters and times with this digest.
-    pub fn file_has(&self, digest: Digest) -> bool {
+    pub(crate) fn file_has(&self, digest: Digest) -> bool {
         self.head.is_some_and(|head| head.next == digest)
     }
 
     /// Whether it hears `voter`.
-    pub fn hears(&self, voter: VoterIx) -> bool {
+    pub(crate) fn hears(&self, voter: VoterIx) -> bool {
         self.head.is_some_and(|h| h.heard.has(voter))
     }
 
     /// How much faster its clock runs than this one, in parts per million; `None` within the normal
     /// drift.
-    pub fn wrong_clock(&self) -> Option<i64> {
+    pub(crate) fn wrong_clock(&self) -> Option<i64> {
         (self.drift.streak >= STEADY_INTERVALS).then_some(self.drift.ppm)
     }
 }

@@ -19,19 +19,19 @@ pub struct ChangedGroups(RangeInclusive<LeaseKey>);
 
 impl ChangedGroups {
     /// No group.
-    pub const NOTHING: Self = Self(Self::LAST..=Self::FIRST);
+    pub(crate) const NOTHING: Self = Self(Self::LAST..=Self::FIRST);
     /// Every group.
-    pub const ALL: Self = Self(Self::FIRST..=Self::LAST);
+    pub(crate) const ALL: Self = Self(Self::FIRST..=Self::LAST);
     const FIRST: LeaseKey = LeaseKey::Group(FilePlace(0));
     const LAST: LeaseKey = LeaseKey::Fence(VoterIx::UNKNOWN);
 
     /// Whether a group is in the range.
-    pub fn has(&self, place: FilePlace) -> bool {
+    pub(crate) fn has(&self, place: FilePlace) -> bool {
         self.0.contains(&place.into())
     }
 
     /// Extends the range to a group.
-    pub fn add(&mut self, group: LeaseKey) {
+    pub(crate) fn add(&mut self, group: LeaseKey) {
         let all = &self.0;
         self.0 = if all.is_empty() {
             group..=group
@@ -127,7 +127,7 @@ impl Lease {
     }
 
     /// Reports this node's state for every group to one voter.
-    pub fn report_to(&mut self, now: Instant, to: VoterIx, out: &mut Vec<Action>) {
+    pub(crate) fn report_to(&mut self, now: Instant, to: VoterIx, out: &mut Vec<Action>) {
         self.report_each(now, &[to], out);
     }
 
@@ -137,7 +137,7 @@ impl Lease {
     }
 
     /// Stores the hashes of the file in force, to show people which parts differ between hosts.
-    pub fn set_config_hashes(&mut self, now: Instant, config: &Config) {
+    pub(crate) fn set_config_hashes(&mut self, now: Instant, config: &Config) {
         let mut config_hashes = config.part_hashes();
         config_hashes.truncate(MAX_CONFIG_HASHES);
         if self.file() != config.file_hash() {
@@ -152,7 +152,7 @@ impl Lease {
     }
 
     /// Sets the priorities that the file gives the nodes, by group.
-    pub fn set_priorities(&mut self, priorities: BTreeMap<LeaseKey, Vec<Priority>>) {
+    pub(crate) fn set_priorities(&mut self, priorities: BTreeMap<LeaseKey, Vec<Priority>>) {
         self.priorities = NotCompared(priorities);
     }
 

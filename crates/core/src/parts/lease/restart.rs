@@ -15,7 +15,7 @@ use super::{Lease, LeaseKey, Peer};
 impl Lease {
     /// Renews every held lease for as long as a restart of this daemon may take. Other holders do the
     /// same: they may need this vote, as further voters may restart at the same time.
-    pub fn renew_for_restart(&mut self, now: Instant, out: &mut Vec<Action>) {
+    pub(crate) fn renew_for_restart(&mut self, now: Instant, out: &mut Vec<Action>) {
         self.normal_terms_from = None;
         self.request_long_terms(now, out);
         if self.grants_to_others(now).next().is_some() {
@@ -49,7 +49,7 @@ impl Lease {
     }
 
     /// Whether every lease that depends on this daemon was renewed for a restart since `since`.
-    pub fn is_renewed(&self, since: Instant) -> bool {
+    pub(crate) fn is_renewed(&self, since: Instant) -> bool {
         let mut held = self.group_leases.values().filter(|lease| lease.is_held(since));
         let until = since + self.terms.restart;
         held.all(|lease| lease.holder.until() >= until)
@@ -57,7 +57,10 @@ impl Lease {
     }
 
     /// The other node that last got this vote for a restart, and when its gate closes.
-    pub fn restarting_holder(&self, group: impl Into<LeaseKey>) -> Option<(VoterIx, Instant)> {
+    pub(crate) fn restarting_holder(
+        &self,
+        group: impl Into<LeaseKey>,
+    ) -> Option<(VoterIx, Instant)> {
         let vote = self.last_vote(group).filter(|vote| vote.to != self.me)?;
         self.is_for_restart(vote).then(|| (vote.to, self.gate_closes(vote)))
     }

@@ -22,7 +22,7 @@ pub enum LeaseKey {
 
 impl LeaseKey {
     /// The group, if the lease is for one.
-    pub fn place(self) -> Option<FilePlace> {
+    pub(crate) fn place(self) -> Option<FilePlace> {
         match self {
             Self::Group(place) => Some(place),
             Self::Fence(_) => None,

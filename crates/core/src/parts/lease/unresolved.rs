@@ -68,19 +68,19 @@ impl Lease {
     }
 
     /// Whether the cluster has two nodes and no witness.
-    pub fn is_pair(&self) -> bool {
+    pub(crate) fn is_pair(&self) -> bool {
         let is_agreed = !self.is_settled() || self.quorum.is_pair();
         self.peers.len() == 2 && self.nodes == 2 && is_agreed
     }
 
     /// The positions of the groups with strict votes.
-    pub fn strict_groups(&self) -> impl Iterator<Item = FilePlace> {
+    pub(crate) fn strict_groups(&self) -> impl Iterator<Item = FilePlace> {
         let strict = self.group_leases.iter().filter(|(_, lease)| lease.list.is_strict());
         strict.filter_map(|(key, _)| key.place())
     }
 
     /// Whether any group has strict votes.
-    pub fn has_strict_groups(&self) -> bool {
+    pub(crate) fn has_strict_groups(&self) -> bool {
         self.strict_groups().next().is_some()
     }
 
@@ -110,18 +110,18 @@ impl Lease {
     }
 
     /// Whether a voter was heard since the start.
-    pub fn was_heard(&self, voter: VoterIx) -> bool {
+    pub(crate) fn was_heard(&self, voter: VoterIx) -> bool {
         self.heard_since_start.has(voter)
     }
 
     /// Only for two nodes: whether the other one was fenced and has not voted since, or stopped in
     /// order and has not started since.
-    pub fn is_fenced(&self, voter: VoterIx) -> bool {
+    pub(crate) fn is_fenced(&self, voter: VoterIx) -> bool {
         self.proofs.fenced.has(voter) || self.proofs.stopped.has(voter)
     }
 
     /// Whether this proof is known.
-    pub fn has_proof(&self, node: VoterIx, id: GateId) -> bool {
+    pub(crate) fn has_proof(&self, node: VoterIx, id: GateId) -> bool {
         self.proofs.known.contains(&(node, id))
     }
 
@@ -133,7 +133,12 @@ impl Lease {
 
     /// Whether a reachable voter reports that it failed to remove an address or to stop the proxy
     /// of a group.
-    pub fn is_stuck(&self, now: Instant, group: impl Into<LeaseKey>, voter: VoterIx) -> bool {
+    pub(crate) fn is_stuck(
+        &self,
+        now: Instant,
+        group: impl Into<LeaseKey>,
+        voter: VoterIx,
+    ) -> bool {
         let group = group.into();
         let peer = self.peers.get(voter.index());
         peer.and_then(|e| e.report_on(now, group, self.silence_limit()))
@@ -141,7 +146,7 @@ impl Lease {
     }
 
     /// Whether `voter` may still serve a group with strict votes, by a vote of this voter.
-    pub fn may_serve(&self, now: Instant, voter: VoterIx) -> bool {
+    pub(crate) fn may_serve(&self, now: Instant, voter: VoterIx) -> bool {
         let mut given = self.voters().filter(|(list, _)| list.is_strict());
         given.any(|(_, vote)| {
             vote.unfenced_grant().is_some_and(|grant| grant.to == voter)
@@ -165,7 +170,7 @@ impl Lease {
     }
 
     /// How many voters grant votes now. A voter that has just booted grants none at first.
-    pub fn available_votes(&self, now: Instant) -> usize {
+    pub(crate) fn available_votes(&self, now: Instant) -> usize {
         self.voting_hosts(now).count()
     }
 
@@ -181,13 +186,13 @@ impl Lease {
     }
 
     /// Whether another voter hears enough voters to get a lease, according to its last report.
-    pub fn hears_majority(&self, voter: VoterIx) -> bool {
+    pub(crate) fn hears_majority(&self, voter: VoterIx) -> bool {
         let head = self.peers.get(voter.index()).and_then(super::Peer::head);
         head.is_none_or(|head| !self.is_settled() || self.quorum.has(head.heard))
     }
 
     /// Whether `node` would still hear enough voters if the host `lost` failed.
-    pub fn hears_majority_without(
+    pub(crate) fn hears_majority_without(
         &self,
         now: Instant,
         node: VoterIx,
@@ -200,7 +205,7 @@ impl Lease {
     }
 
     /// How many voters hear `node`, as far as known here.
-    pub fn votes_within_reach(&self, now: Instant, node: VoterIx) -> usize {
+    pub(crate) fn votes_within_reach(&self, now: Instant, node: VoterIx) -> usize {
         let hears = |voter: &VoterIx| {
             *voter == node || *voter == self.me || self.peers[voter.index()].hears(node)
         };
@@ -208,14 +213,14 @@ impl Lease {
     }
 
     /// How many votes this node can get: its own, those of reachable voters, and borrowed ones.
-    pub fn reachable_votes(&self, now: Instant) -> usize {
+    pub(crate) fn reachable_votes(&self, now: Instant) -> usize {
         let reached = self.heard(now).union(self.borrowed());
         let voters = if self.is_settled() { self.quorum.voters() } else { reached };
         reached.intersection(voters).count()
     }
 
     /// For each node, what is unresolved about it, as reported by this and every reachable voter.
-    pub fn unresolved_nodes(&self, now: Instant) -> BTreeMap<VoterIx, BTreeSet<GateId>> {
+    pub(crate) fn unresolved_nodes(&self, now: Instant) -> BTreeMap<VoterIx, BTreeSet<GateId>> {
         let mut all: BTreeMap<VoterIx, BTreeSet<GateId>> = BTreeMap::new();
         for group in self.strict_groups().map(LeaseKey::Group) {
             let own = self.unresolved_for(now, group);
@@ -235,7 +240,7 @@ impl Lease {
 
     /// What fencing a node would prove now: all that is unresolved about it, and all that would be
     /// soon if the node fell silent.
-    pub fn unresolved_ids(&self, now: Instant, node: VoterIx) -> BTreeSet<GateId> {
+    pub(crate) fn unresolved_ids(&self, now: Instant, node: VoterIx) -> BTreeSet<GateId> {
         let mut ids = self.unresolved_nodes(now).remove(&node).unwrap_or_default();
         let given = self.voters().filter_map(|(_, voter)| voter.last_grant());
         ids.extend(given.filter(|grant| grant.to == node).map(|grant| grant.gate));
@@ -252,7 +257,7 @@ impl Lease {
     }
 
     /// Whether this node could hold a group and only unresolved votes prevent it.
-    pub fn is_blocked(&self, now: Instant, group: impl Into<LeaseKey>) -> bool {
+    pub(crate) fn is_blocked(&self, now: Instant, group: impl Into<LeaseKey>) -> bool {
         let group = group.into();
         if !self.group_leases.get(&group).is_some_and(super::GroupLease::is_candidate) {
             return false;
@@ -272,7 +277,7 @@ impl Lease {
     /// The host of `node` was powered off after `ids` were known to be unresolved. Each id is a
     /// gate of that host, or a voter's run that may have forgotten a vote for it. No gate is open
     /// there by such a vote.
-    pub fn record_fenced(
+    pub(crate) fn record_fenced(
         &mut self,
         now: Instant,
         node: VoterIx,

@@ -51,7 +51,7 @@ impl Lease {
     }
 
     /// The host that has the only vote, or has borrowed the votes of the others.
-    pub fn sole_decider(&self) -> Option<VoterIx> {
+    pub(crate) fn sole_decider(&self) -> Option<VoterIx> {
         if self.borrowed() != Voters::NONE && self.quorum.has(self.borrowed().with(self.me)) {
             return Some(self.me);
         }
@@ -85,7 +85,7 @@ impl Lease {
     }
 
     /// This daemon has released its groups, and is about to stop.
-    pub fn prepare_stop(&mut self) {
+    pub(crate) fn prepare_stop(&mut self) {
         self.is_stopping = true;
     }
 

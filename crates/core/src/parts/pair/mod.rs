@@ -12,7 +12,6 @@
 //! | `quiet` | when a holder does not announce the addresses, because clients may use another one |
 //! | `unheard` | a holder that a firewall has hidden since this node started |
 //! | `intents` | which backup asks for the group; nodes with a lease tell each other that, too |
-//! | `channel` | carries these messages for all groups |
 
 mod contest;
 mod intents;

@@ -487,7 +487,7 @@ impl Check {
     }
 
     /// The same if the runs go on until one has begun `patience` after the first.
-    pub fn hung_after_patience(&self, patience: Duration) -> Duration {
+    pub(crate) fn hung_after_patience(&self, patience: Duration) -> Duration {
         self.hung_after().max(self.interval + patience + self.timeout)
     }
 }

@@ -236,7 +236,7 @@ pub enum When {
 
 impl When {
     /// All values.
-    pub const ALL: [Self; 3] = [Self::LostHolder, Self::Stuck, Self::Rival];
+    pub(crate) const ALL: [Self; 3] = [Self::LostHolder, Self::Stuck, Self::Rival];
 }
 
 /// What fencing does to a node's power.

@@ -49,7 +49,7 @@
 //! A decoder skips an entry that it does not understand, and uses the others. So a later version can
 //! send new kinds.
 //!
-//! Times are microseconds in 4 bytes, at most [`MAX_TIME`]. They are rounded up, because a promise must
+//! Times are microseconds in 4 bytes, at most 71 minutes. They are rounded up, because a promise must
 //! not look shorter than it is.
 
 use std::net::IpAddr;
@@ -61,9 +61,6 @@ use super::{
     drain, health, intent, moved, notice, pair,
 };
 use crate::types::{Digest, GateId, Instant, ListId, Priority, VoterIx, Voters};
-
-/// The longest time that can be encoded, a little over 71 minutes. Longer times become this.
-pub const MAX_TIME: Duration = Duration::from_micros(u32::MAX as u64);
 
 /// Bytes of a head, including the number of entries.
 pub const HEAD: usize = 75;
@@ -752,6 +749,8 @@ mod tests {
     use crate::wire::peer::decisions::{LONGEST_NAME, LONGEST_REASON, Text, Topic, WireDecision};
     use crate::wire::peer::health::tests::{failed, looked};
     use crate::wire::peer::moved::tests::moved;
+
+    const MAX_TIME: Duration = Duration::from_micros(u32::MAX as u64);
 
     const ROOM: usize = 1_154;
 

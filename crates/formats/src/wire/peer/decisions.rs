@@ -18,7 +18,7 @@ pub const LONGEST_NAME: usize = 32;
 /// The maximum length of a reason, in bytes.
 pub const LONGEST_REASON: usize = 64;
 /// The maximum length of a fencing note, in bytes.
-pub const LONGEST_FENCING_NOTE: usize = 136;
+pub(crate) const LONGEST_FENCING_NOTE: usize = 136;
 /// The length of the longest decision, in bytes.
 pub(super) const LONGEST: usize = 45 + LONGEST_NAME + LONGEST_REASON;
 

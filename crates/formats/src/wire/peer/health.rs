@@ -14,7 +14,7 @@ use super::codec::{Input, Malformed};
 use super::decisions::{Text, put_text, text};
 
 /// The maximum length of the text about a failure, in bytes.
-pub const LONGEST_HEALTH_TEXT: usize = 96;
+pub(crate) const LONGEST_HEALTH_TEXT: usize = 96;
 
 /// The state of a proxy.
 #[derive(

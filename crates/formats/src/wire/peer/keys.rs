@@ -19,11 +19,11 @@ use crate::wire::text::{LookAlike, NotUtf8, bytes_without_mark, is_utf16};
 use crate::types::{Incarnation, NameId};
 
 /// The fewest bytes of a key, so that nobody can guess it.
-pub const MIN_KEY: usize = 16;
+pub(crate) const MIN_KEY: usize = 16;
 /// The most bytes of a key: the block size of the hash.
-pub const MAX_KEY: usize = 64;
+pub(crate) const MAX_KEY: usize = 64;
 /// The bytes of a tag. Half of the hash leaves a forger one chance in 2^128.
-pub const TAG: usize = 16;
+pub(crate) const TAG: usize = 16;
 
 /// Identifies a key. It is derived from the key, so keys need no numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

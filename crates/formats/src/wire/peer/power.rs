@@ -21,7 +21,7 @@ pub enum Wanted {
 
 impl Wanted {
     /// All of them, in the order of their codes.
-    pub const ALL: [Self; 4] = [Self::On, Self::SwitchedOn, Self::AsItIs, Self::Off];
+    pub(crate) const ALL: [Self; 4] = [Self::On, Self::SwitchedOn, Self::AsItIs, Self::Off];
 }
 
 /// The goal for one node. The greater one of two is the newer one.

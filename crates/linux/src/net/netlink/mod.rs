@@ -31,7 +31,7 @@ use netlink_packet_route::RouteNetlinkMessage;
 
 /// Marks vipd's addresses (`IFA_PROTO`), routes (`rtm_protocol`) and rules (`FRA_PROTOCOL`). The
 /// number is an ASCII V; no other program in `/etc/iproute2/rt_protos` uses it.
-pub const PROTO: u8 = 86;
+pub(crate) const PROTO: u8 = 86;
 
 /// The bytes of `message`, without the netlink header.
 fn payload(message: &RouteNetlinkMessage) -> Vec<u8> {

@@ -129,7 +129,7 @@ impl Requests {
     ///
     /// # Errors
     /// The first one; the other addresses are changed nevertheless.
-    pub fn set_lifetimes(
+    pub(crate) fn set_lifetimes(
         &mut self,
         all: &[(AddressSpec, Option<u32>)],
         limit: Duration,

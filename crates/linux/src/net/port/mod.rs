@@ -8,7 +8,7 @@ mod datagram;
 mod open;
 pub(crate) mod raw;
 
-pub use open::OpenError;
+pub(crate) use open::OpenError;
 pub(crate) use open::{TOS, set_buffer_and_priority};
 pub use raw::Buffers;
 pub(crate) use raw::bind_packet;

@@ -158,7 +158,7 @@ impl List {
     }
 
     /// The first files and lines that do not count, each with the reason.
-    pub fn flaws(&self) -> &[String] {
+    pub(crate) fn flaws(&self) -> &[String] {
         &self.flaws
     }
 }

@@ -20,7 +20,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::UnixStream;
 
 /// The unit that creates the socket.
-pub const SOCKET_UNIT: &str = "vipd-root.socket";
+pub(crate) const SOCKET_UNIT: &str = "vipd-root.socket";
 /// The socket; [`SOCKET_UNIT`] has the same path.
 const SOCKET: &str = "/run/vipd-root.sock";
 /// The time for systemd to start the helper, and for its answer.

@@ -38,7 +38,7 @@ pub fn mark(dir: &Path) -> io::Result<()> {
 }
 
 /// Whether the directory `dir` has another format, because [`adopt`] has not succeeded yet.
-pub fn is_foreign(dir: &Path) -> bool {
+pub(crate) fn is_foreign(dir: &Path) -> bool {
     let is_newer = matches!(MARKER.examine(&MARKER.path(dir)), Ok(Some((Flaw::Newer, _))));
     is_newer || CONFIRMED.path(dir).exists()
 }

@@ -138,7 +138,7 @@ pub fn read_lines<T: DeserializeOwned>(path: &Path) -> io::Result<Vec<T>> {
 ///
 /// # Errors
 /// The disk failed.
-pub fn open_to_append(path: &Path) -> io::Result<File> {
+pub(crate) fn open_to_append(path: &Path) -> io::Result<File> {
     let open = || file::open_regular(File::options().append(true).create(true).mode(0o600), path);
     match open() {
         Err(error) if is_lasting(&error) && fs::symlink_metadata(path).is_ok() => {

@@ -70,12 +70,12 @@ impl Levels {
     }
 
     /// The first step.
-    pub fn begin(&self) -> Next {
+    pub(crate) fn begin(&self) -> Next {
         self.next_device()
     }
 
     /// Takes the result of the device in use. `retry` says whether another attempt can help.
-    pub fn finished(&mut self, ok: bool, retry: bool) -> Next {
+    pub(crate) fn finished(&mut self, ok: bool, retry: bool) -> Next {
         let Some(device) = self.devices.get(self.at) else { return Next::Failed };
         let level = device.level;
         self.attempt += 1;

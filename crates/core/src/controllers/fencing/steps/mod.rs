@@ -22,9 +22,9 @@ use vipd_formats::wire::peer::power::PowerGoal;
 use power_on::{PowerOn, Situation};
 
 pub use levels::{Levels, Next};
-pub use power_poll::PowerPoll;
+pub(crate) use power_poll::PowerPoll;
 pub use trust::Trust;
-pub use turns::Turns;
+pub(crate) use turns::Turns;
 
 /// The interval at which the devices of a lost node are asked whether it has power.
 const QUERY_INTERVAL: Duration = Duration::from_secs(10);
@@ -118,43 +118,43 @@ struct Recheck {
 
 impl Target {
     /// The state of the fencing.
-    pub fn phase(&self) -> &Phase {
+    pub(crate) fn phase(&self) -> &Phase {
         &self.phase
     }
 
     /// What is to become of its power.
-    pub fn goal(&self) -> PowerGoal {
+    pub(crate) fn goal(&self) -> PowerGoal {
         self.power_on.goal()
     }
 
     /// When it was switched on again, if it was not heard since.
-    pub fn switched_on_at(&self) -> Option<Instant> {
+    pub(crate) fn switched_on_at(&self) -> Option<Instant> {
         self.power_on.switched_on_at()
     }
 
     /// Whether only the permission is missing to switch the node on again.
-    pub fn must_switch_on(&self) -> bool {
+    pub(crate) fn must_switch_on(&self) -> bool {
         self.power_on.is_due()
     }
 
     /// Whether this node has failed to switch it on, and tries again.
-    pub fn repeats_switching_on(&self) -> bool {
+    pub(crate) fn repeats_switching_on(&self) -> bool {
         self.power_on.is_repeating()
     }
 
     /// Whether this node needs permission to fence the node or to switch it on again.
-    pub fn needs_permission(&self) -> bool {
+    pub(crate) fn needs_permission(&self) -> bool {
         self.must_switch_on() || matches!(self.phase, Phase::Asking { .. })
     }
 
     /// Whether a device is in use. This includes switching on: if another node switched a device
     /// off meanwhile, the devices of a level would never be off at the same time.
-    pub fn is_device_in_use(&self) -> bool {
+    pub(crate) fn is_device_in_use(&self) -> bool {
         self.power_on.is_switching() || matches!(self.phase, Phase::Fencing { .. })
     }
 
     /// When [`Target::step`] has something to do even if nothing else happens.
-    pub fn deadlines(&self) -> impl Iterator<Item = Instant> + use<> {
+    pub(crate) fn deadlines(&self) -> impl Iterator<Item = Instant> + use<> {
         let phase = match self.phase {
             Phase::Delayed { until, .. } => Some(until),
             Phase::Fencing { at, .. } => at,
@@ -223,7 +223,7 @@ impl Target {
     }
 
     /// Takes a device's answer whether the node has no power.
-    pub fn power_reported(&mut self, now: Instant, off: bool, out: &mut Vec<FenceEffect>) {
+    pub(crate) fn power_reported(&mut self, now: Instant, off: bool, out: &mut Vec<FenceEffect>) {
         if off && self.is_lost_and_waiting() {
             let grants = std::mem::take(&mut self.queried_grants);
             self.set_found_off(now, grants, Proof::Found, out);
@@ -336,7 +336,7 @@ impl Target {
 
     /// Takes the result of a device: `Ok` with whether it had to switch anything, or `Err` with the
     /// error and whether another attempt can help.
-    pub fn device_finished(
+    pub(crate) fn device_finished(
         &mut self,
         now: Instant,
         (device, power): (DeviceIx, Power),
@@ -390,7 +390,7 @@ impl Target {
     }
 
     /// Nothing was switched, as this host itself has lost its network.
-    pub fn host_cut_off(
+    pub(crate) fn host_cut_off(
         &mut self,
         now: Instant,
         text: &str,
@@ -455,24 +455,24 @@ impl Target {
     }
 
     /// Restores how long ago each fencing of an earlier run was.
-    pub fn restore_history(&mut self, now: Instant, fenced: &[Duration]) {
+    pub(crate) fn restore_history(&mut self, now: Instant, fenced: &[Duration]) {
         let left = fenced.iter().filter_map(|ago| HOUR.checked_sub(*ago));
         self.recent.extend(left.map(|left| now + left));
         self.recent.sort_unstable();
     }
 
     /// Takes the goal of another node or of an earlier run, if it is newer.
-    pub fn adopt_goal(&mut self, now: Instant, goal: PowerGoal) {
+    pub(crate) fn adopt_goal(&mut self, now: Instant, goal: PowerGoal) {
         self.power_on.adopt(now, goal);
     }
 
     /// An operator has confirmed on another host that the node is off, and may be working on it.
-    pub fn leave_off(&mut self, now: Instant) {
+    pub(crate) fn leave_off(&mut self, now: Instant) {
         self.power_on.leave_off(now);
     }
 
     /// An operator confirms that the node is off.
-    pub fn confirm(&mut self, now: Instant) {
+    pub(crate) fn confirm(&mut self, now: Instant) {
         self.levels = None;
         self.failures = 0;
         self.leave_off(now);

@@ -11,7 +11,7 @@ const FIRST_DELAY: Duration = Duration::from_secs(2);
 /// The questions of one round. Answers of different rounds do not count together, because a node may
 /// have been switched on between them.
 #[derive(Debug, Default)]
-pub struct PowerPoll {
+pub(crate) struct PowerPoll {
     next_round: Option<Instant>,
     /// The node that each run of a device asks about.
     runs: BTreeMap<u64, VoterIx>,
@@ -20,7 +20,7 @@ pub struct PowerPoll {
 
 impl PowerPoll {
     /// Returns whether a round begins now; `is_needed` is whether this node waits for the answers.
-    pub fn begin_round(&mut self, now: Instant, is_needed: bool) -> bool {
+    pub(crate) fn begin_round(&mut self, now: Instant, is_needed: bool) -> bool {
         if !is_needed {
             *self = Self::default();
             return false;
@@ -33,12 +33,12 @@ impl PowerPoll {
     }
 
     /// A device of `node` is asked in this round.
-    pub fn asked(&mut self, run: u64, node: VoterIx) {
+    pub(crate) fn asked(&mut self, run: u64, node: VoterIx) {
         self.runs.insert(run, node);
     }
 
     /// A device reports that its node is off. Returns the nodes of the round once all of them are.
-    pub fn reported_off(&mut self, run: u64) -> Option<BTreeSet<VoterIx>> {
+    pub(crate) fn reported_off(&mut self, run: u64) -> Option<BTreeSet<VoterIx>> {
         self.off.insert(*self.runs.get(&run)?);
         self.runs.values().all(|node| self.off.contains(node)).then(|| {
             self.runs.clear();

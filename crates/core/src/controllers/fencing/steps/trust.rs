@@ -19,29 +19,29 @@ pub struct Trust {
 
 impl Trust {
     /// Takes over the devices that an earlier run found broken.
-    pub fn restore(&mut self, broken: &[DeviceIx]) {
+    pub(crate) fn restore(&mut self, broken: &[DeviceIx]) {
         self.broken.extend(broken);
     }
 
     /// The devices whose "off" proves nothing.
-    pub fn broken(&self) -> &BTreeSet<DeviceIx> {
+    pub(crate) fn broken(&self) -> &BTreeSet<DeviceIx> {
         &self.broken
     }
 
     /// A device says that the node has power. Returns whether it counted as broken until now.
-    pub fn said_on(&mut self, device: DeviceIx) -> bool {
+    pub(crate) fn said_on(&mut self, device: DeviceIx) -> bool {
         self.said_off.remove(&device);
         self.broken.remove(&device)
     }
 
     /// A device that was `asked` earlier says that the node has no power.
-    pub fn said_off(&mut self, now: Instant, device: DeviceIx, asked: Instant) {
+    pub(crate) fn said_off(&mut self, now: Instant, device: DeviceIx, asked: Instant) {
         self.said_off.insert(device, (asked, now));
     }
 
     /// One run of vipd on the node was first heard at `started`, and last at `heard`. No run outlives
     /// a power cut. Returns the devices that this proves broken.
-    pub fn node_ran(&mut self, started: Instant, heard: Instant) -> Vec<DeviceIx> {
+    pub(crate) fn node_ran(&mut self, started: Instant, heard: Instant) -> Vec<DeviceIx> {
         let is_false = |_: &DeviceIx, (asked, answered): &mut (Instant, Instant)| {
             started < *asked && heard > *answered + ECHO
         };
@@ -54,7 +54,7 @@ impl Trust {
     }
 
     /// When this run last found a broken device.
-    pub fn found_at(&self) -> Option<Instant> {
+    pub(crate) fn found_at(&self) -> Option<Instant> {
         self.found_at
     }
 }

@@ -11,7 +11,7 @@ use vipd_formats::types::Instant;
 /// Decides in which turns this node uses its fence devices.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "four independent facts")]
-pub struct Turns {
+pub(crate) struct Turns {
     /// Whether this node comes first in the file.
     pub first: bool,
     /// Whether it serves a group.
@@ -46,7 +46,7 @@ impl Turns {
     /// The earliest time from `now` on at which this node may use a device. Turns of this `length`
     /// begin at `start`. A device must finish within the turn, so it is not used after the first
     /// quarter.
-    pub fn next(self, now: Instant, start: Instant, length: Duration) -> Instant {
+    pub(crate) fn next(self, now: Instant, start: Instant, length: Duration) -> Instant {
         let length = length.max(Duration::from_millis(1));
         let turn = now.since(start).as_nanos() / length.as_nanos();
         let turn = u32::try_from(turn).unwrap_or(u32::MAX / 2);

@@ -53,7 +53,7 @@ impl Lease {
     }
 
     /// For how long `from` has been silent, if this node is out of contact with the majority.
-    pub fn lost_contact(&self, now: Instant, from: VoterIx) -> Option<Duration> {
+    pub(crate) fn lost_contact(&self, now: Instant, from: VoterIx) -> Option<Duration> {
         let silence = now.since(self.heard_at(from)?);
         (silence > self.contact_limit() && !self.has_contact(now)).then_some(silence)
     }
@@ -135,7 +135,7 @@ impl Lease {
     }
 
     /// The holder whose lease has lapsed last, and when it had last renewed it, at the earliest.
-    pub fn lapsed_holder(&self, group: impl Into<LeaseKey>) -> Option<(VoterIx, Instant)> {
+    pub(crate) fn lapsed_holder(&self, group: impl Into<LeaseKey>) -> Option<(VoterIx, Instant)> {
         let group_lease = self.group_leases.get(&group.into())?;
         let last = group_lease.lapsed.0.filter(|last| !last.has_given_up)?;
         Some((last.node, last.until.before(self.terms.term).min(last.seen_at)))

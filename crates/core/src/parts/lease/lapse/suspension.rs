@@ -34,7 +34,7 @@ impl Suspension {
     }
 
     /// No other machine answers this host `now`, so the usual time begins anew.
-    pub fn prolong(&mut self, now: Instant) {
+    pub(crate) fn prolong(&mut self, now: Instant) {
         self.until = self.limit.min(now + LONGEST_SUSPENSION);
     }
 

@@ -64,17 +64,17 @@ impl Holder {
     }
 
     /// When the last request under way was sent.
-    pub fn requested_at(&self) -> Option<Instant> {
+    pub(crate) fn requested_at(&self) -> Option<Instant> {
         self.rounds.back().map(|r| r.sent)
     }
 
     /// Whether the last request under way is for a longer term than `term`.
-    pub fn requests_longer_than(&self, term: Duration) -> bool {
+    pub(crate) fn requests_longer_than(&self, term: Duration) -> bool {
         self.rounds.back().is_some_and(|round| round.term > term)
     }
 
     /// The number of the last round.
-    pub fn last_round(&self) -> u64 {
+    pub(crate) fn last_round(&self) -> u64 {
         self.last
     }
 
@@ -84,7 +84,7 @@ impl Holder {
     }
 
     /// Whether `voter` has granted a round whose term has not ended by this node's clock.
-    pub fn has_vote_of(&self, now: Instant, voter: VoterIx) -> bool {
+    pub(crate) fn has_vote_of(&self, now: Instant, voter: VoterIx) -> bool {
         self.rounds.iter().any(|round| round.votes.has(voter) && now < round.sent + round.term)
     }
 
@@ -141,7 +141,7 @@ impl Holder {
     }
 
     /// As [`close`](Self::close), and also voids the rounds of earlier runs of this daemon.
-    pub fn close_after_restart(&mut self, now: Instant) -> u64 {
+    pub(crate) fn close_after_restart(&mut self, now: Instant) -> u64 {
         self.last = now.nanos().max(self.last);
         self.close()
     }

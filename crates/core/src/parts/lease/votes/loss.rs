@@ -28,7 +28,7 @@ pub struct Loss {
 
 impl Loss {
     /// A regular renewal begins.
-    pub fn ask(&mut self, now: Instant, round: u64) {
+    pub(crate) fn ask(&mut self, now: Instant, round: u64) {
         // All groups renew in the same round.
         if round == self.round {
             return;
@@ -55,7 +55,7 @@ impl Loss {
     }
 
     /// When a notable loss was last measured, and how many per cent it was.
-    pub fn notable(&self, now: Instant) -> Option<(Instant, u32)> {
+    pub(crate) fn notable(&self, now: Instant) -> Option<(Instant, u32)> {
         self.result.filter(|(at, percent)| *percent >= NOTABLE_PERCENT && now < *at + LIFETIME)
     }
 }

@@ -30,7 +30,7 @@ use vipd_formats::wire::peer::record::{
     Ballot, LeaseTimes, MOST_VOTERS, Record, RecordMessage, Step, VoterId,
 };
 
-pub use vipd_formats::wire::peer::quorum::Quorum;
+pub(crate) use vipd_formats::wire::peer::quorum::Quorum;
 
 /// What the voter must do.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -152,40 +152,40 @@ impl Agreement {
     }
 
     /// What another host last said in this session.
-    pub fn told(&self, name: NameId) -> Option<&Told> {
+    pub(crate) fn told(&self, name: NameId) -> Option<&Told> {
         self.told.get(&name)
     }
 
     /// Whether this host votes: the record names it, and is on its disk.
-    pub fn is_voter(&self) -> bool {
+    pub(crate) fn is_voter(&self) -> bool {
         self.is_saved && self.record().is_some_and(|record| record.names(self.id()))
     }
 
     /// Whether the record is on this host's disk, and gives it no vote.
-    pub fn has_no_vote(&self) -> bool {
+    pub(crate) fn has_no_vote(&self) -> bool {
         self.is_saved && self.record().is_some_and(|record| !record.names(self.id()))
     }
 
     /// Whether this host answers requests for votes. A host that the record does not name does so,
     /// too: its answers do not count, but it knows the holders and epochs when it gets a vote.
-    pub fn grants_votes(&self) -> bool {
+    pub(crate) fn grants_votes(&self) -> bool {
         let is_unnamed = |r: &Record| r.voters.union(&r.next).all(|voter| voter.name != self.me);
         self.is_voter() || self.record().is_some_and(is_unnamed)
     }
 
     /// This host or another one with the disk that it has now, if that is known.
-    pub fn id_of(&self, name: NameId) -> Option<VoterId> {
+    pub(crate) fn id_of(&self, name: NameId) -> Option<VoterId> {
         let disk = if name == self.me { self.state.disk } else { self.told(name)?.disk };
         Some(VoterId { name, disk })
     }
 
     /// Whether this host is storing a state, or has stored a record that is not in force yet.
-    pub fn is_changing(&self) -> bool {
+    pub(crate) fn is_changing(&self) -> bool {
         self.saving.is_some() || self.upcoming.is_some()
     }
 
     /// Whether this voter or one that it heard has accepted a record that may not be chosen.
-    pub fn is_undecided(&self) -> bool {
+    pub(crate) fn is_undecided(&self) -> bool {
         // A late report about an earlier record says nothing about this one.
         let is_current = |told: &Told| told.is_undecided && told.record == self.digest();
         self.state.accepted.is_some() || self.told.values().any(is_current)
@@ -199,12 +199,12 @@ impl Agreement {
 
     /// Sets whether this voter grants no votes yet. Until it does, the next record must not come into
     /// force by a majority that needs it.
-    pub fn set_quiet(&mut self, is_quiet: bool) {
+    pub(crate) fn set_quiet(&mut self, is_quiet: bool) {
         self.is_quiet = is_quiet;
     }
 
     /// A session with a new run of a host began.
-    pub fn forget(&mut self, name: NameId) {
+    pub(crate) fn forget(&mut self, name: NameId) {
         self.told.remove(&name);
     }
 
@@ -283,12 +283,12 @@ impl Agreement {
     }
 
     /// Whether this host is ready to begin an era.
-    pub fn is_beginning(&self) -> bool {
+    pub(crate) fn is_beginning(&self) -> bool {
         self.founding != Digest(0)
     }
 
     /// Forgets for which first record the others are ready. They tell it again and again.
-    pub fn forget_founding(&mut self) {
+    pub(crate) fn forget_founding(&mut self) {
         self.told.values_mut().for_each(|told| told.founding = Digest(0));
     }
 
@@ -528,7 +528,7 @@ impl Agreement {
     }
 
     /// Tries again to store what is not stored yet. The order or its answer may have been lost.
-    pub fn retry(&mut self, out: &mut Vec<Output>) {
+    pub(crate) fn retry(&mut self, out: &mut Vec<Output>) {
         if let Some((state, _)) = &self.saving {
             out.push(Output::Save(self.save_number, state.clone()));
         } else if !self.is_saved && self.upcoming.is_none() {

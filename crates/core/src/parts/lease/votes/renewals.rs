@@ -26,7 +26,7 @@ pub struct Renewals {
 
 /// The renewals within some time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Delays {
+pub(crate) struct Delays {
     /// How many were granted.
     pub granted: u64,
     /// How many of them came so late that the gate had closed.
@@ -51,7 +51,7 @@ impl Delays {
 
 impl Renewals {
     /// A majority has granted the renewal that was `due`.
-    pub fn granted(&mut self, now: Instant, due: Instant, terms: &config::Lease) {
+    pub(crate) fn granted(&mut self, now: Instant, due: Instant, terms: &config::Lease) {
         let [granted, late, _] = &mut self.counted;
         let (delay, is_first) = (now.since(due), count_once(granted, due));
         let is_late = delay > terms.longest_delay() && count_once(late, due);
@@ -66,7 +66,7 @@ impl Renewals {
     }
 
     /// The lease has ended without the renewal that was `due`.
-    pub fn expired(&mut self, now: Instant, due: Instant) {
+    pub(crate) fn expired(&mut self, now: Instant, due: Instant) {
         let [.., expired] = &mut self.counted;
         let expired = count_once(expired, due).into();
         self.add(now, &Delays { expired, longest: now.since(due), ..Delays::default() });
@@ -84,12 +84,12 @@ impl Renewals {
     }
 
     /// All since the start.
-    pub fn total(&self) -> Delays {
+    pub(crate) fn total(&self) -> Delays {
         self.total
     }
 
     /// Those of the last day.
-    pub fn recent(&self, now: Instant) -> Delays {
+    pub(crate) fn recent(&self, now: Instant) -> Delays {
         let mut sum = Delays::default();
         let recent = self.hours.iter().filter(|(number, _)| is_recent(now, *number));
         recent.for_each(|(_, delays)| sum.add(delays));

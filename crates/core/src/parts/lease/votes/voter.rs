@@ -17,7 +17,7 @@ use vipd_formats::types::{GateId, Instant, VoterIx, Voters};
 use vipd_formats::wire::peer::{Denial, Unresolved};
 
 /// How long a released vote is reserved for the successor that the holder named.
-pub const RESERVATION: Duration = Duration::from_millis(50);
+pub(crate) const RESERVATION: Duration = Duration::from_millis(50);
 
 /// An epoch may exceed the last known one by at most this much. A larger step is an error: no
 /// cluster changes its holder so often.
@@ -95,7 +95,7 @@ impl Voter {
     }
 
     /// The voters have new numbers. A strict vote for a removed voter is forgotten.
-    pub fn renumber(&mut self, places: &BTreeMap<VoterIx, VoterIx>) {
+    pub(crate) fn renumber(&mut self, places: &BTreeMap<VoterIx, VoterIx>) {
         self.grant = self.grant.and_then(|grant| {
             let to = places.get(&grant.to).copied();
             let to = to.or((!self.strict).then_some(VoterIx::UNKNOWN))?;
@@ -109,7 +109,7 @@ impl Voter {
     }
 
     /// Whether the votes are strict.
-    pub fn is_strict(&self) -> bool {
+    pub(crate) fn is_strict(&self) -> bool {
         self.strict
     }
 
@@ -177,7 +177,7 @@ impl Voter {
     }
 
     /// The vote in force at `now`.
-    pub fn grant(&self, now: Instant) -> Option<Grant> {
+    pub(crate) fn grant(&self, now: Instant) -> Option<Grant> {
         self.grant.filter(|g| now < g.until)
     }
 
@@ -188,12 +188,12 @@ impl Voter {
 
     /// The last vote that was not released, unless its host was fenced. This is the vote that the
     /// next run must know.
-    pub fn unfenced_grant(&self) -> Option<Grant> {
+    pub(crate) fn unfenced_grant(&self) -> Option<Grant> {
         self.grant.filter(|g| !self.fenced_gates.contains(&g.gate))
     }
 
     /// For which node the vote is reserved at `now`, and until when.
-    pub fn reserved(&self, now: Instant) -> Option<(VoterIx, Instant)> {
+    pub(crate) fn reserved(&self, now: Instant) -> Option<(VoterIx, Instant)> {
         self.reserved.filter(|(_, until)| now < *until)
     }
 
@@ -218,7 +218,7 @@ impl Voter {
 
     /// As [`vote`](Self::vote); `refusal` is a reason that follows from votes for overlapping
     /// lists.
-    pub fn vote_unless(
+    pub(crate) fn vote_unless(
         &mut self,
         now: Instant,
         request: &VoteRequest,
