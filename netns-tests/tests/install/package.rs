@@ -128,6 +128,10 @@ fn the_package_serves_during_an_upgrade_and_leaves_nothing_after_a_purge() -> Re
     }
     machine.sh("rm /usr/sbin/policy-rc.d; dpkg -i /root/vipd.deb; systemctl restart vipd");
     wait_until("an answer through the address", TIMEOUT, answers)?;
+    let listening = machine.sh("ss -xlH");
+    for socket in ["commands", "store", "root", "scripts"] {
+        assert!(listening.contains(&format!("/run/vipd-{socket}.sock")), "{socket}: {listening}");
+    }
 
     // The first hook or script starts this service, which makes a directory for their files.
     machine.sh("systemctl start vipd-commands.service; test -d /var/lib/vipd-commands");
