@@ -19,6 +19,8 @@ const SSH: u16 = 22;
 const FIRST_RANDOM: u16 = 32768;
 /// A notify script may still be starting the service.
 const ATTEMPTS: u32 = 8;
+/// After `--undo`, nothing is rolled back, so a service that runs only on the holder gets half a minute.
+const ATTEMPTS_FOR_HOLDER: u32 = 16;
 const PAUSE: Duration = Duration::from_secs(2);
 
 /// A port that has answered.
@@ -92,7 +94,8 @@ impl Answering {
 
 /// Waits until all of them answer again.
 pub(super) async fn wait_for(ports: &[Answering]) -> Result<(), String> {
-    let mut attempts = 1..ATTEMPTS;
+    let is_of_holder = ports.iter().any(|port| port.owner == Owner::Holder);
+    let mut attempts = 1..if is_of_holder { ATTEMPTS_FOR_HOLDER } else { ATTEMPTS };
     for port in ports {
         while let Some(why) = port.loss().await {
             if attempts.next().is_none() {
