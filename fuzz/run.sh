@@ -47,6 +47,8 @@ printf '\0\0\0\0\0\0\0\0the mark' >"$seeds/ping"
 # a chain and an element of nftables,
 printf '\1\0\0\0\10\0\1\0nat\0\14\0\4\0\10\0\1\0\0\0\0\4\10\0\7\0nat\0' >"$seeds/chain"
 printf '\1\0\0\0\24\0\3\0\20\0\1\0\14\0\1\0\10\0\1\0\300\0\2\1' >"$seeds/element"
+# a file of nginx,
+echo 'http { server { listen 80; server_name "a"; a_by_lua_block { b = [[}]] } } } # c' >"$seeds/nginx"
 # and a table of HAProxy.
 printf '# pxname,svname,status,check_status,type,\nb,s,UP 1/2,"* L4OK",2,\n' >"$seeds/haproxy"
 

@@ -30,7 +30,7 @@ fuzz_target!(|bytes: &[u8]| {
     let _ = (lint::haproxy_binds(&text), lint::haproxy_sockets(&text), lint::included(&text));
     let _ = (lint::haproxy_limit(&text), lint::unbound_keeps_source(&text));
     let _ = lint::option_values(&text, &text, "-f");
-    let _ = (lint::nginx_binds(&text), lint::listed_binds(&text, 53));
+    let _ = lint::listed_binds(&text, 53);
     let _ = config::password(bytes);
 
     assert_eq!(redact::starred(&text).len(), text.len());

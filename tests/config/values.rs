@@ -175,17 +175,19 @@ fn the_files_of_proxies_show_where_they_answer_by_themselves() {
         shown(lint::haproxy_binds(haproxy)),
         "0.0.0.0:5000 false, 192.0.2.1:80 true, [::]:81 true, 0.0.0.0:443 true"
     );
-    let nginx = "stream { server { listen 25; listen 53 udp; } }\nhttp {\n# a; listen 1;\n\
-                 server { listen 192.0.2.1; listen [::]:443 ssl; listen 81 proxy_protocol; } }";
+    let nginx = "stream; listen 25; listen 53 udp; \
+                 http; listen 192.0.2.1; listen [::]:443 ssl; listen 81 proxy_protocol";
+    let words = |text: &str| text.split_whitespace().map(String::from).collect();
+    let nginx: Vec<_> = nginx.split(';').map(words).collect();
     assert_eq!(
-        shown(lint::nginx_binds(nginx)),
+        shown(lint::nginx_binds(&nginx)),
         "0.0.0.0:25 false, 192.0.2.1:80 true, [::]:443 true, 0.0.0.0:81 true"
     );
     let pooler = ";listen_addr = *\nlisten_addr = localhost, 192.0.2.1\nlisten_port = 5432\n";
     assert_eq!(shown(lint::listed_binds(pooler, 6432)), "127.0.0.1:5432 true, 192.0.2.1:5432 true");
     let unbound = "server:\n interface: eth0\n interface: 2001:db8::1@54\n";
     assert_eq!(shown(lint::listed_binds(unbound, 53)), "[2001:db8::1]:54 true");
-    assert_eq!(lint::included("\tinclude sites/*; # all"), Some("sites/*"));
+    assert_eq!(lint::included("\tinclude: \"sites/*\" # all"), Some("sites/*"));
 }
 
 #[test]

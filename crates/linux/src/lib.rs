@@ -15,6 +15,7 @@ pub mod fence;
 pub mod gate;
 pub mod hook;
 pub mod net;
+pub mod nginx;
 pub mod process;
 pub mod proxy;
 pub mod state;

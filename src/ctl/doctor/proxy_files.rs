@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use vipd_formats::config::Product;
 use vipd_formats::config::lint::{self, AdminSocket, Bind};
+use vipd_linux::nginx;
 use vipd_linux::system::{file, rights};
 
 /// The properties of a unit that lead to its files.
@@ -50,7 +51,7 @@ impl ProxyFiles {
         files.binds = match (Product::named(unit), unit) {
             (Product::Haproxy, _) => return Self::of_haproxy(&named("-f", HAPROXY_FILE)),
             (Product::Nginx, _) => {
-                lint::nginx_binds(&with_includes(&named("-c", "/etc/nginx/nginx.conf")[0]))
+                lint::nginx_binds(&nginx::statements(&named("-c", "/etc/nginx/nginx.conf")[0]))
             }
             (_, "pgbouncer.service") => {
                 lint::listed_binds(&read("/etc/pgbouncer/pgbouncer.ini"), 6432)

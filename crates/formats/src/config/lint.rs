@@ -223,12 +223,12 @@ fn has_only_figures<'a>(
     has_figures && are_all_known && !lines().any(|line| line[0].starts_with("server"))
 }
 
-/// The binds in nginx's configuration, with the included files in their places.
-pub fn nginx_binds(text: &str) -> Vec<Bind> {
+/// The binds in nginx's configuration, from the words of all its statements.
+pub fn nginx_binds(statements: &[Vec<String>]) -> Vec<Bind> {
     let (mut found, mut is_http) = (Vec::new(), true);
     let mut has_application = false;
-    for statement in without_comments(text).flat_map(|line| line.split([';', '{', '}'])) {
-        match bare_words(statement).as_slice() {
+    for statement in statements {
+        match statement.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
             [block @ ("http" | "stream" | "mail")] => is_http = *block == "http",
             ["listen", at, options @ ..]
                 if !options.iter().any(|o| ["udp", "quic"].contains(o)) =>
@@ -277,10 +277,10 @@ pub fn listed_binds(text: &str, mut port: u16) -> Vec<Bind> {
         .collect()
 }
 
-/// The pattern of the files that a line of nginx, Unbound or `PgBouncer` includes.
+/// The pattern of the files that a line of Unbound or `PgBouncer` includes.
 pub fn included(line: &str) -> Option<&str> {
     let [key, pattern] = *bare_words(line.split(';').next()?).as_slice() else { return None };
-    ["include", "include:", "include-toplevel:", "%include"].contains(&key).then_some(pattern)
+    ["include:", "include-toplevel:", "%include"].contains(&key).then_some(pattern)
 }
 
 /// Parses `address:port`. Of a range of ports, the first one counts.
@@ -443,14 +443,16 @@ mod tests {
         let apart = "frontend a\n bind :80\n default_backend b\nbackend b\n stats enable";
         assert_eq!(side_pages(haproxy_binds(apart)), [80]);
 
-        let stream = "stream { server { listen 5432; proxy_pass db; } }";
+        let stream = "stream; server; listen 5432; proxy_pass db";
         for (site, other, expected) in [
             ("root /www", stream, &[80][..]),
             ("proxy_pass app", stream, &[]),
             ("root /www", "", &[]),
         ] {
-            let nginx = format!("http {{ server {{ listen 80; {site}; }} }} {other}");
-            assert_eq!(side_pages(nginx_binds(&nginx)), expected, "{nginx}");
+            let nginx = format!("http; server; listen 80; {site}; {other}");
+            let words = |text: &str| text.split_whitespace().map(String::from).collect();
+            let statements: Vec<_> = nginx.split(';').map(words).collect();
+            assert_eq!(side_pages(nginx_binds(&statements)), expected, "{nginx}");
         }
     }
 

@@ -9,6 +9,7 @@
 //! * [`client_probe`]: the packets with which a backup asks for a virtual address.
 //! * [`haproxy`], [`postgresql`]: the answers of these servers to checks.
 //! * [`icmp`]: echo requests and replies.
+//! * [`nginx`]: its files, and the titles of its processes.
 //! * [`peer`]: the authenticated messages of the voters.
 //! * [`text`]: files as editors save them.
 //! * [`tickle`]: packets that make clients notice that their connection is gone.
@@ -21,6 +22,7 @@ pub mod client_probe;
 pub mod haproxy;
 pub mod icmp;
 mod ip;
+pub mod nginx;
 pub mod peer;
 pub mod postgresql;
 pub mod test_frame;

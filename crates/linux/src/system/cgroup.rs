@@ -1,5 +1,6 @@
 //! Finds the control group of a systemd unit. That needs neither D-Bus nor a view of its processes.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -38,6 +39,12 @@ impl Cgroup {
     pub(crate) fn has_process(&self) -> bool {
         fs::read_to_string(self.dir.join("cgroup.events"))
             .is_ok_and(|text| text.contains("populated 1"))
+    }
+
+    /// The ids of its processes.
+    pub(crate) fn processes(&self) -> BTreeSet<u32> {
+        let all = fs::read_to_string(self.dir.join("cgroup.procs")).unwrap_or_default();
+        all.lines().filter_map(|id| id.parse().ok()).collect()
     }
 
     /// The processor time of its processes so far. The kernel counts it without `CPUAccounting=`, too.
