@@ -481,10 +481,12 @@ fn keepalived_comes_back_if_a_port_is_lost() -> Result {
     Ok(())
 }
 
+/// A notify script that runs the proxy only on the holder.
+const FOLLOW: &str =
+    "#!/bin/sh\n[ $3 = MASTER ] && exec systemctl start haproxy\nsystemctl stop haproxy\n";
+
 #[test]
 fn a_service_only_on_the_holder_migrates_and_ipv6_prevents_a_half_undo() -> Result {
-    const FOLLOW: &str =
-        "#!/bin/sh\n[ $3 = MASTER ] && exec systemctl start haproxy\nsystemctl stop haproxy\n";
     let scene = Scene::boot("holder", 2, Proxy::Haproxy)?;
     for (machine, priority) in scene.machines.iter().zip([150, 140]) {
         let ipv6 = format!(
@@ -507,6 +509,34 @@ fn a_service_only_on_the_holder_migrates_and_ipv6_prevents_a_half_undo() -> Resu
     assert_eq!(scene.programs(0), ["vipd", "vipd"]);
     scene.wait_served_by("hap2")?;
     assert!(scene.type_line(0, "! vipctl migrate --undo").contains("IPv6 adverts"));
+    Ok(())
+}
+
+#[test]
+fn an_undo_waits_for_a_proxy_that_a_script_starts_slowly() -> Result {
+    let scene = Scene::boot("undo-slow", 2, Proxy::Haproxy)?;
+    for machine in &scene.machines {
+        machine.write("/etc/keepalived/notify", FOLLOW.as_bytes(), 0o755).expect("a file");
+        machine.sh("sed -i '/^interval/a weight 20' /etc/keepalived/web.part");
+        machine.sh("systemctl stop keepalived haproxy");
+    }
+    for machine in &scene.machines {
+        machine.sh("systemctl start keepalived");
+        scene.wait_served_by("hap1")?;
+    }
+    scene.type_block(1, "console first");
+    scene.type_block(0, "console next");
+    scene.wait_served_by("hap2")?;
+
+    scene.type_block(0, "console undo");
+    let slow = b"[Service]\nExecStartPre=/bin/sleep 28\n";
+    for machine in &scene.machines {
+        machine
+            .write("/etc/systemd/system/haproxy.service.d/slow.conf", slow, 0o644)
+            .expect("a file");
+        machine.sh("systemctl daemon-reload");
+    }
+    assert!(scene.type_block(1, "console undo").contains("runs keepalived again"));
     Ok(())
 }
 
