@@ -51,6 +51,7 @@ printf '\1\0\0\0\24\0\3\0\20\0\1\0\14\0\1\0\10\0\1\0\300\0\2\1' >"$seeds/element
 echo 'http { server { listen 80; server_name "a"; a_by_lua_block { b = [[}]] } } } # c' >"$seeds/nginx"
 # and a table of HAProxy.
 printf '# pxname,svname,status,check_status,type,\nb,s,UP 1/2,"* L4OK",2,\n' >"$seeds/haproxy"
+echo '{"listing":{"ports":{"g":["192.0.2.1:80"]}},"backends":{"c":{"b":{"servers":{"s":"up"}}}}}' >"$seeds/offer"
 
 for source in "${targets[@]}"; do
     target=$(basename "$source" .rs)

@@ -147,6 +147,7 @@ const ROWS: &[Row] = &[
     ("group.stickiness", &[], "#group=>stickiness = 10", ""),
     ("group.recovery-delay", &[], "#group=>recovery-delay = \"7s\"", ""),
     ("group.client-probe", &[], "#group=>client-probe = false", ""),
+    ("group.not-compared", &[], "#group=>not-compared = [\"8404\"]", ""),
     ("group.restore-limit", &[], "#group=>restore-limit = 3", ""),
     ("group.announce", &[], "#announce=>refresh = \"never\"", ""),
     ("group.announce.schedule", &[], "#announce=>schedule = [\"0ms\", \"20ms\"]", ""),

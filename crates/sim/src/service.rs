@@ -10,6 +10,7 @@ use vipd_data::event::{Action, Event, ProxyEvent, ProxyOrder, Task, UnitJob};
 use vipd_data::progress::{Clues, Sign};
 use vipd_formats::config::{Check, Probe};
 use vipd_formats::types::{GroupId, Instant};
+use vipd_formats::wire::offer::{Backend, Backends, ServerState};
 
 use super::host::proxy_crash;
 use super::world::{Arrival, World};
@@ -365,8 +366,11 @@ impl World {
         }
 
         let sign = self.sign(host, name, reply);
-        let usual =
-            (reply == Reply::Good || sign == Some(Sign::Full), Clues { sign, ..Clues::default() });
+        let backends = self.backends(host, name).filter(|_| reply == Reply::Good && sign.is_none());
+        let usual = (
+            reply == Reply::Good || sign == Some(Sign::Full),
+            Clues { sign, backends, ..Clues::default() },
+        );
         let given = self.machine(host).clues.get(name).filter(|_| reply == Reply::Good);
         let (passed, clues) = given.cloned().unwrap_or(usual);
 
@@ -385,13 +389,22 @@ impl World {
 
         match (machine.process, reply, &check.what) {
             (Process::Hung, ..) => Some(Sign::Hung),
-            (_, Reply::Good, Probe::Haproxy { .. }) if machine.has_no_server => {
-                Some(Sign::NoServerUp)
-            }
-            (_, Reply::Good, Probe::Haproxy { .. }) => Some(Sign::ServerUp),
+            (_, Reply::Good, Probe::Haproxy { .. }) => None,
             (Process::Running, ..) => self.overload_of(host)?.serves_some.then_some(Sign::Full),
             _ => None,
         }
+    }
+
+    /// What a check finds in an HAProxy that answers.
+    fn backends(&self, host: usize, name: &str) -> Option<Arc<Backends>> {
+        let machine = &self.service().machines[host];
+        let check = &machine.tasks[name].check;
+        let asks_haproxy =
+            matches!(check.what, Probe::Haproxy { .. }) && check.restart_proxy.is_none();
+
+        let (working, lost): (&[_], &[_]) =
+            if machine.has_no_server { (&[], &["app"]) } else { (&["app"], &[]) };
+        (name.starts_with(OF_PROXY) && asks_haproxy).then(|| backends(working, lost))
     }
 
     fn check_reply(&self, host: usize, name: &str) -> Reply {
@@ -429,4 +442,15 @@ impl World {
 
 fn inactive() -> ProxyEvent {
     ProxyEvent::Stopped { how: "inactive".into() }
+}
+
+/// The backends of an HAProxy. Each has one server, which is up or has failed.
+pub fn backends(working: &[&str], lost: &[&str]) -> Arc<Backends> {
+    let backend = |name: &&str| {
+        let was_served = lost.contains(name);
+        let state = if was_served { ServerState::Failed } else { ServerState::Up };
+        let servers = [("a".to_owned(), state)].into();
+        ((*name).to_owned(), Backend { servers, was_served, ..Backend::default() })
+    };
+    Arc::new(working.iter().chain(lost).map(backend).collect())
 }

@@ -10,6 +10,7 @@ mod hiccups;
 mod incidents;
 mod leaving;
 mod many_interfaces;
+mod offers;
 mod operators;
 mod proxy;
 mod proxy_supervision;

@@ -6,7 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use vipd_data::status::{DaemonState, Ready, Reported, Standing, Status};
+use vipd_data::message::headline;
+use vipd_data::status::{DaemonState, GroupStatus, Ready, Reported, Standing, Status};
 use vipd_formats::types::Instant;
 use vipd_linux::state::key_copies;
 use vipd_linux::system::{autostart, clock, image};
@@ -18,7 +19,9 @@ use crate::ctl::is_witness;
 use crate::ctl::terminal::{json, print};
 use crate::daemon::state::file_on_disk;
 use crate::setup::{load, removed};
-use vipd_operations::verdict::{Group, Host, HostState, State, Summary, is_as_intended, votes_now};
+use vipd_operations::verdict::{
+    Group, Host, HostState, Problem, State, Summary, is_as_intended, votes_now,
+};
 
 /// The pause between two questions for the status.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -26,22 +29,62 @@ const PAUSE: Duration = Duration::from_millis(100);
 const PERMISSION_LIMIT: Duration = Duration::from_secs(2);
 /// A wait that is shorter than this prints nothing.
 const QUIET_TIME: Duration = Duration::from_secs(1);
+/// For so long at most, a new look at the proxies is awaited. A check may have a long interval.
+const LOOK_LIMIT: Duration = Duration::from_secs(10);
+/// Within this time, the other hosts have heard that this one has become ready.
+const NEWS_TIME: Duration = Duration::from_millis(1500);
+
+/// Keeps the wait going until its result is more than the view of a moment.
+#[derive(Default)]
+struct Confirmation {
+    first_answer: Option<Instant>,
+    /// An earlier status has shown that the proxies were looked at since the start of the command. So this
+    /// one has what was found, also if a proxy was reloaded just before.
+    has_looked: bool,
+    /// When something was last wrong with this host.
+    last_unready: Option<Instant>,
+}
+
+impl Confirmation {
+    /// See [`readiness`]. There is no summary yet if it has to be confirmed.
+    fn follow(&mut self, status: &Status) -> Result<Option<Summary>, String> {
+        let since = *self.first_answer.get_or_insert(status.now);
+        let has_looked = self.has_looked || status.offer_read.is_none();
+        self.has_looked =
+            has_looked || status.offer_read >= Some(since) || status.now >= since + LOOK_LIMIT;
+
+        let is_flawed = |group: &GroupStatus| status.flaw(group, &status.node).is_some();
+        if status.groups.iter().any(is_flawed) {
+            self.last_unready = Some(status.now);
+        }
+
+        let summary = readiness(status, since)?;
+        let is_known_to_all = self.last_unready.is_none_or(|at| status.now >= at + NEWS_TIME);
+        Ok((has_looked && is_known_to_all).then_some(summary))
+    }
+}
 
 pub(in crate::ctl) async fn wait(common: &Common, timeout: Duration) -> Result<u8, Failure> {
     let began = clock::now();
-    let (mut first_answer, mut first_denial) = (None, None);
+    let mut first_denial = None;
     let mut told = BTreeSet::new();
+    let mut confirmation = Confirmation::default();
     let key_examined_at = examine_key(common);
     loop {
         // The directory of a witness appears only when it starts.
         let socket = if is_witness(common) { common.witness_socket() } else { common.socket() };
         let (awaited, failure) = match Client::new(socket).status().await {
-            Ok(status) => match readiness(&status, *first_answer.get_or_insert(status.now)) {
-                Ok(_) if awaits_key(&status, key_examined_at) => {
+            Ok(status) => match confirmation.follow(&status) {
+                Ok(Some(_)) if awaits_key(&status, key_examined_at) => {
                     let awaited = "vipd has not examined the changed cluster key yet";
                     (awaited.to_owned(), Failure::Other(awaited.to_owned()))
                 }
-                Ok(summary) => {
+                // All is ready so far, so neither a message nor the time limit is due.
+                Ok(None) => {
+                    tokio::time::sleep(PAUSE).await;
+                    continue;
+                }
+                Ok(Some(summary)) => {
                     let text = if common.json { json(&summary) } else { success(&summary) };
                     return print(text.as_bytes()).map(|()| exit::OK);
                 }
@@ -129,7 +172,9 @@ fn cannot_start(common: &Common) -> bool {
 fn success(summary: &Summary) -> String {
     let is_known = summary.groups.iter().all(|group| group.may_fail.is_some())
         && summary.hosts.iter().all(|host| host.state != HostState::Unknown);
-    if is_known {
+    if let Some(untested) = summary.groups.iter().find_map(Group::untested_words) {
+        format!("{} is ready. {untested}\n", summary.node)
+    } else if is_known {
         format!("{} is ready. It is now safe to stop or reboot one host\n", summary.node)
     } else {
         format!("{} is ready. vipd does not know whether the others can take over\n", summary.node)
@@ -189,7 +234,13 @@ fn missing_here(summary: &Summary) -> Option<String> {
         return Some(format!("{} cannot take over until you run `vipctl resume`", me.name));
     }
     if !is_ready(me.state) {
-        return Some(format!("{} cannot take over", me.name));
+        let is_own = |problem: &&Problem| problem.host.as_ref().is_none_or(|host| *host == me.name);
+        let why = summary
+            .problems
+            .iter()
+            .find(is_own)
+            .map(|problem| format!(": {}", problem.first_sentence()));
+        return Some(format!("{} cannot take over{}", me.name, why.unwrap_or_default()));
     }
     // A proxy that runs only on the holder is stopped here.
     let state = me.proxy.as_ref().filter(|state| !is_as_intended(state))?;
@@ -223,11 +274,13 @@ fn missing_in_group(summary: &Summary, group: &Group) -> Option<String> {
     let unready: Vec<_> =
         summary.hosts.iter().filter(is_unready).map(|host| host.name.as_str()).collect();
     let text = format!("{} is not safe if another host fails", group.name);
-    Some(if unready.is_empty() {
-        text
-    } else {
-        format!("{text}. Not ready: {}", unready.join(", "))
-    })
+    if unready.is_empty() {
+        return Some(text);
+    }
+
+    let backup = group.backup_that_is(Ready::No);
+    let why = backup.map(|backup| format!(" ({})", headline(&backup.readiness.why)));
+    Some(format!("{text}. Not ready: {}{}", unready.join(", "), why.unwrap_or_default()))
 }
 
 fn is_ready(state: HostState) -> bool {

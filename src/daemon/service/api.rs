@@ -53,6 +53,7 @@ impl Backend for Service {
     async fn status(&self) -> Result<Status, Unavailable> {
         let mut status = self.status_for_verdict().await?;
         self.clients.complete(&mut status);
+        self.shared.freshness.complete(&self.shared.config(), &mut status);
         Ok(status)
     }
 

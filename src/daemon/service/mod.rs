@@ -28,7 +28,7 @@ use crate::daemon::tasks::readiness::Readiness;
 use crate::daemon::tasks::reload::Reloader;
 use crate::daemon::tasks::shared::Shared;
 use crate::daemon::tasks::work::{End, Work};
-use crate::daemon::tasks::{clocks, ending, late_gate, lookups, watchdog};
+use crate::daemon::tasks::{clocks, ending, late_gate, listing, watchdog};
 use crate::setup::instance;
 use crate::setup::startup::Signals;
 
@@ -124,7 +124,7 @@ impl Service {
             tasks.spawn(listening);
         }
 
-        tasks.spawn(lookups::follow_proxy_ports(shared.clone()));
+        tasks.spawn(listing::follow_proxies(shared.clone()));
         tasks.spawn(self.clone().monitor());
         let this = self.clone();
         tasks.spawn(async move {

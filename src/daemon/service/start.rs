@@ -33,6 +33,7 @@ use crate::daemon::state::state_dir::{self, StateDir};
 use crate::daemon::state::vote_file::VoteFile;
 use crate::daemon::tasks::events::Events;
 use crate::daemon::tasks::host_network;
+use crate::daemon::tasks::listing::Freshness;
 use crate::daemon::tasks::shared::Shared;
 use crate::setup::instance;
 use crate::setup::load::Loaded;
@@ -94,7 +95,14 @@ pub(crate) fn start(
     let Loaded { config, text, keys, .. } = loaded;
     let in_force = InForce { config: Arc::clone(config), text: text.clone(), keys: keys.clone() };
     let in_force = watch::Sender::new(Arc::new(in_force));
-    let shared = Shared { options: options.clone(), node, inbox, events, in_force };
+    let shared = Shared {
+        options: options.clone(),
+        node,
+        inbox,
+        events,
+        freshness: Freshness::default(),
+        in_force,
+    };
     let (vrfs, known_vrfs) = watch::channel(vrfs);
     let service = Arc::new(Service::new(shared, files, known_vrfs));
     runtime.spawn(Arc::clone(&network).follow(Arc::clone(&service.shared), vrfs));

@@ -1,25 +1,19 @@
 //! Asks the kernel for what the core needs to know: neighbours, open ports, and connections.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
 use vipd_data::event::{CLIENT_WATCH_TIME, Event, ProbeEvent};
-use vipd_formats::config::{Config, Proxy};
 use vipd_formats::types::{GroupId, IfIndex};
 use vipd_linux::check::gateway;
 use vipd_linux::net::sockdiag::new_clients::NewClients;
 use vipd_linux::net::{netlink, sockdiag};
-use vipd_linux::system::cgroup::Cgroup;
 use vipd_linux::system::clock;
 
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
-
-use super::shared::Shared;
 
 /// Reads the kernel's neighbour table for the core.
 pub(crate) fn list_neighbours(index: IfIndex, inbox: &Inbox) {
@@ -37,53 +31,6 @@ pub(crate) fn list_ports(inbox: &Inbox) {
         let ports = sockdiag::listening_ports(Duration::from_secs(1))?;
         Ok(Event::ClientProbe(ProbeEvent::Ports(ports)))
     });
-}
-
-/// Tells the core on which ports the proxy of each group serves clients. It never ends.
-pub(crate) async fn follow_proxy_ports(shared: Arc<Shared>) {
-    const INTERVAL: Duration = Duration::from_secs(5);
-    // In a boot, the proxy may start after vipd, and `vipctl wait` waits for its ports.
-    const FIRST_INTERVAL: Duration = Duration::from_secs(1);
-
-    let hurries_until = clock::now() + 3 * INTERVAL;
-    loop {
-        let config = shared.config();
-        if config.groups.iter().any(|group| config.probes(group) && config.watches(group)) {
-            let listed = spawn_blocking(move || proxy_ports(&config)).await;
-            if let Ok(Ok(ports)) = listed {
-                shared.inbox.report(Event::ClientProbe(ProbeEvent::ProxyPorts(ports))).await;
-            }
-        }
-        clock::next_period(if clock::now() < hurries_until { FIRST_INTERVAL } else { INTERVAL })
-            .await;
-    }
-}
-
-/// The port of the group's check comes first, and then the lowest ones of its unit.
-fn proxy_ports(config: &Config) -> io::Result<BTreeMap<String, Vec<u16>>> {
-    let listeners = sockdiag::proxy::listeners()?;
-
-    let mut all = BTreeMap::new();
-    for group in &config.groups {
-        let checked = config.client_port(&group.name);
-        let unit = group.proxy.as_ref().and_then(Proxy::unit);
-        let cgroup = unit.and_then(|unit| Cgroup::of_unit(unit).ok()).map(|cgroup| cgroup.id);
-
-        let mut ports = Vec::new();
-        for listener in &listeners {
-            let (ip, port) = (listener.address.ip(), listener.address.port());
-            let is_for_clients = ip.is_unspecified() || group.addresses.iter().any(|a| a.ip == ip);
-            let is_of_proxy =
-                Some(port) == checked || (cgroup.is_some() && listener.cgroup == cgroup);
-            if is_for_clients && is_of_proxy {
-                ports.push(port);
-            }
-        }
-        ports.sort_by_key(|port| (Some(*port) != checked, *port));
-        ports.dedup();
-        all.insert(group.name.clone(), ports);
-    }
-    Ok(all)
 }
 
 /// Tells the core if another machine opens a connection to an address of a group.

@@ -12,6 +12,7 @@ pub(crate) mod hooks;
 pub(crate) mod host_network;
 pub(crate) mod host_shutdown;
 pub(crate) mod late_gate;
+pub(crate) mod listing;
 pub(crate) mod lookups;
 pub(crate) mod monitoring;
 pub(crate) mod moving;

@@ -10,6 +10,7 @@ use crate::daemon::mailbox::inbox::Inbox;
 use crate::setup::options::Options;
 
 use super::events::Events;
+use super::listing::Freshness;
 
 pub(crate) struct Shared {
     pub(crate) options: Options,
@@ -17,6 +18,7 @@ pub(crate) struct Shared {
     pub(crate) node: String,
     pub(crate) inbox: Inbox,
     pub(crate) events: Events,
+    pub(crate) freshness: Freshness,
     /// Only a [reload](super::reload) replaces it.
     pub(crate) in_force: watch::Sender<Arc<InForce>>,
 }

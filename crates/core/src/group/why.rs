@@ -8,6 +8,7 @@ use vipd_data::status::{Role, Standing};
 use vipd_formats::config::Run;
 
 use crate::parts::health::check::CheckState;
+use crate::parts::health::servers::Shortage;
 use crate::parts::proxy::{ProxySupervisor, State};
 
 use super::Group;
@@ -75,8 +76,6 @@ pub(crate) fn sign_words(group: &Group, check: &CheckState) -> Option<Words> {
     let proxy = group.config.proxy.as_ref();
     match check.sign? {
         Sign::Full => Some(Fitness::ProxyFull { node: None, found: &check.found, proxy }.into()),
-        Sign::NoServerUp => Some(Fitness::NoServerUp { node: None }.into()),
-        Sign::ServersTakenOut => Some(Fitness::ServersTakenOut { node: None }.into()),
         Sign::Slow => Some(Fitness::ClientsWait { node: None, is_stalled: false }.into()),
         Sign::Stalled => Some(Fitness::ClientsWait { node: None, is_stalled: true }.into()),
         // A check without a result has a condition of its own.
@@ -90,10 +89,16 @@ pub(crate) fn sign_words(group: &Group, check: &CheckState) -> Option<Words> {
         | Sign::Redirected
         | Sign::Waiting
         | Sign::PortGone
-        | Sign::ServerUp
-        | Sign::OnlyUnchecked
         | Sign::NotCheckedYet
         | Sign::DatabaseRefuses => None,
+    }
+}
+
+/// The warning for an HAProxy without any server. `node` is the other host that is meant.
+pub(crate) fn shortage_words(shortage: Shortage, node: Option<&str>) -> Words {
+    match shortage {
+        Shortage::Lost => Fitness::NoServerUp { node }.into(),
+        Shortage::TakenOut => Fitness::ServersTakenOut { node }.into(),
     }
 }
 

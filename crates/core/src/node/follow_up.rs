@@ -48,6 +48,7 @@ impl Node {
             has_changed = true;
         }
 
+        peer_health.compare_offers(host, now);
         let has_news = peer_health.has_news();
         let informed = if has_changed { &EVERY_GROUP } else { &*touched };
         has_changed |= peer_health.inform_groups(host, now, informed, out);

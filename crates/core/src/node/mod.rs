@@ -251,6 +251,7 @@ impl Node {
             Event::Bgp(connection, event) => self.bgp.on_event(now, connection, event, out),
             Event::Decide(order) => self.operator.record(host, now, &order, out),
             Event::Publish(notices) => self.notices.publish(host, now, notices, out),
+            Event::Listing(listing) => self.peer_health.set_listing(listing),
             Event::Flaws(flaws) => {
                 self.flaws = flaws;
                 self.count_flaws();
@@ -826,7 +827,7 @@ impl Node {
         moves::receive(&mut self.host, now, message, out);
         self.loan.receive(from, message);
         self.operator.receive(&mut self.host, now, from, message, out);
-        self.peer_health.receive(&mut self.host, now, from, message);
+        self.peer_health.receive(&mut self.host, now, from, message, out);
         self.client_probe.receive(&self.host, now, from, message);
         presence::record_message(&mut self.host, from);
         self.notices.receive(&self.host, now, from, message);
@@ -1068,18 +1069,22 @@ impl Node {
         self.host.each_group(out, |group, out| {
             let old = group.health.get(&result.name);
             let old_sign = old.and_then(|check| check.sign);
-            let has_other_backends = |check: &CheckState| {
-                check.lost_backends != result.lost_backends
-                    || check.working_backends != result.working_backends
-            };
-            if old.is_some_and(has_other_backends) {
-                self.peer_health.mark_changed();
-            }
+            let old_servers = old.map(|check| check.servers.clone()).unwrap_or_default();
             change = group.checked(now, result, out).or(change.take());
 
             if let Some(check) = group.health.get(&result.name).filter(|k| k.sign != old_sign) {
                 self.peer_health.mark_changed();
                 warning = group::why::sign_words(group, check);
+            }
+            if let Some(servers) = group.health.get(&result.name).map(|check| &check.servers)
+                && (servers.has_any != old_servers.has_any
+                    || servers.backends != old_servers.backends)
+            {
+                self.peer_health.mark_new_verdict();
+                let shortage =
+                    servers.shortage().filter(|new| Some(*new) != old_servers.shortage());
+                warning =
+                    shortage.map(|why| group::why::shortage_words(why, None)).or(warning.take());
             }
             is_quiet |=
                 group.health.get(&result.name).is_some_and(|k| k.is_outdated || k.awaits_boot());
@@ -1109,7 +1114,7 @@ impl Node {
                 self.loan.receive(from, &message);
                 self.notices.receive(&self.host, now, from, &message);
                 self.client_probe.receive(&self.host, now, from, &message);
-                self.peer_health.receive(&mut self.host, now, from, &message);
+                self.peer_health.receive(&mut self.host, now, from, &message, out);
                 if self.hasten_heartbeat(now, &message) {
                     self.host.with_lease(out, |lease, out| lease.tick(now, out));
                 }

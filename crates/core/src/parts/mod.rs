@@ -8,6 +8,7 @@ pub mod health;
 pub mod lease;
 pub(crate) mod lifecycle;
 pub mod limits;
+pub(crate) mod offer;
 pub mod out;
 pub mod pair;
 pub mod proxy;

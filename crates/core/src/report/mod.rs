@@ -1,8 +1,8 @@
 //! Builds the status and the explanations. Nothing here changes any state.
 
-mod backends;
 pub(crate) mod explain;
 pub(crate) mod lease_status;
+mod offers;
 mod pair_status;
 mod peers;
 mod readiness;

@@ -2,7 +2,7 @@
 
 use vipd_data::message::Unready;
 use vipd_data::status::answer::{Answer, Requirement};
-use vipd_data::status::{Condition, Readiness, Standing};
+use vipd_data::status::{Condition, Readiness, Ready};
 use vipd_formats::types::{Instant, VoterIx};
 
 use crate::group::Group;
@@ -18,8 +18,17 @@ impl View<'_> {
         node: VoterIx,
         is_able: bool,
     ) -> Readiness {
-        let answer = self.answer(now, group, node).map(|(answer, _)| answer);
-        Readiness::of_backup(&self.host.voter_name(node), is_able, answer.as_ref())
+        // This host may have seen a difference before the node has said so, and has it in full.
+        let by_offer = self.peer_health.answer_by_offer(now, group, node);
+        let answer =
+            self.answer(now, group, node).map(|(answer, _)| Answer::worst([by_offer, answer]));
+
+        let mut readiness =
+            Readiness::of_backup(&self.host.voter_name(node), is_able, answer.as_ref());
+        if readiness.ready == Ready::Yes {
+            readiness.untested = self.untested(now, group, node);
+        }
+        readiness
     }
 
     /// The answer of a node, and since when it gives it. It counts only while the group has a holder,
@@ -45,8 +54,11 @@ impl View<'_> {
             return Some((group.readiness.answer().clone(), group.readiness.since()));
         }
         let is_alive = self.host.lease().is_none_or(|lease| lease.is_alive(now, node));
-        self.peer_health
-            .answer(now, node, &group.config.name)
+        let is_compared =
+            self.peer_health.findings(group.id).is_some_and(|all| all.of_backup(node).is_some());
+        let answer = self.peer_health.answer(now, node, &group.config.name);
+        answer
+            .or(is_compared.then_some((Answer::Yes, now)))
             .filter(|_| is_alive && self.is_running(now, node))
     }
 
@@ -60,14 +72,7 @@ impl View<'_> {
                 continue;
             };
             let node = &self.host.voter_name(backup);
-
-            // A host without any server, or without the port, is unfit. That has a condition of its own.
-            let is_unfit = self.standing(now, group, backup).is_some_and(Standing::is_unfit);
-            if unmet.requirement == Requirement::Backends && !is_unfit {
-                all.push(Condition::new(since, Unready::LostBackends { node, unmet: &unmet }));
-            } else if unmet.requirement == Requirement::Listener && !is_unfit {
-                all.push(Condition::new(since, Unready::NoListener { node, unmet: &unmet }));
-            } else if unmet.requirement == Requirement::Address {
+            if unmet.requirement == Requirement::Address {
                 all.push(Condition::new(
                     since,
                     Unready::FailedAddress { node, group: &group.config.name },

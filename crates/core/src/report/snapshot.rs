@@ -9,7 +9,7 @@ use vipd_data::status::{
     AddressState, AddressStatus, CheckStatus, Condition, ElectionStatus, Evidence, GroupStatus,
     Heard, PeerKind, PeerStatus, ProxyStatus, Severity, Status,
 };
-use vipd_formats::config::{Effect, EffectKind, ProxyKind, Run};
+use vipd_formats::config::{Effect, EffectKind, Run};
 use vipd_formats::types::{IfIndex, Instant};
 use vipd_formats::wire::peer::fact::Fact;
 
@@ -34,6 +34,7 @@ use crate::parts::addresses::links::peer::Peer;
 use crate::parts::addresses::vips::{Op, Slot};
 use crate::parts::health::check::CheckState;
 use crate::parts::health::new_checks::NewChecks;
+use crate::parts::health::servers::Shortage;
 use crate::parts::proxy::{ProxySupervisor, State};
 use crate::parts::vrrp::election::Election;
 
@@ -71,6 +72,7 @@ impl View<'_> {
             now,
             started: self.host.started(),
             reloaded: None,
+            offer_read: None,
             peers: self.peer_statuses(now),
             groups: self
                 .host
@@ -127,12 +129,9 @@ impl View<'_> {
         }
 
         let report = self.failing_fact(now, node, group, |check| Fact::Servers { check })?;
-        let fact = if report.text == Fact::TAKEN_OUT {
-            Fitness::ServersTakenOut { node: Some(&holder) }
-        } else {
-            Fitness::NoServerUp { node: Some(&holder) }
-        };
-        Some(Condition::new(report.since, fact))
+        let shortage =
+            if report.text == Fact::TAKEN_OUT { Shortage::TakenOut } else { Shortage::Lost };
+        Some(Condition::new(report.since, why::shortage_words(shortage, Some(&holder))))
     }
 
     /// The conditions for refused nodes, if no group has a lease.
@@ -258,7 +257,7 @@ impl View<'_> {
 
         all.extend(self.peer_conditions(now, group));
         all.extend(self.holder_condition(now, group));
-        all.extend(self.lost_backends(now, group));
+        all.extend(self.offer_conditions(now, group));
         all.extend(self.unready_backups(now, group));
         all.extend(
             group.pair.peers().iter().filter_map(|peer| self.pair_condition(now, group, peer)),
@@ -352,10 +351,7 @@ fn proxy_status(proxy: &ProxySupervisor) -> ProxyStatus {
         | State::Stuck(_) => None,
     };
     ProxyStatus {
-        what: match &proxy.config.what {
-            ProxyKind::Unit(unit) => unit.clone(),
-            ProxyKind::Command { argv, .. } => argv.first().cloned().unwrap_or_default(),
-        },
+        what: proxy.config.name().to_owned(),
         state: proxy.state().kind().into(),
         since: proxy.since(),
         pid,
@@ -486,6 +482,9 @@ fn health_conditions(group: &Group, new_checks: &NewChecks) -> Vec<Condition> {
         }
         let words = why::sign_words(group, check);
         all.extend(words.map(|words| Condition::new(check.sign_since, words)));
+        if let Some(shortage) = check.servers.shortage() {
+            all.push(Condition::new(check.servers.since, why::shortage_words(shortage, None)));
+        }
     }
     if let Some(proxy) = group.proxy.as_ref().filter(|c| c.has_failed_too_often() && c.is_fit()) {
         let (times, last) = (proxy.failure_count(), proxy.last_failure());

@@ -1,7 +1,9 @@
 //! What the daemon reports of a health check.
 
+use std::sync::Arc;
+
 use vipd_formats::types::Instant;
-use vipd_formats::wire::peer::fact::BackendId;
+use vipd_formats::wire::offer::Backends;
 
 use crate::progress::Sign;
 
@@ -24,10 +26,7 @@ pub struct CheckResult {
     /// What the check shows about the proxy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sign: Option<Sign>,
-    /// The backends of HAProxy that have no server up.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub lost_backends: Vec<String>,
-    /// Those in which a server has passed its check.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub working_backends: Vec<BackendId>,
+    /// What HAProxy offers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backends: Option<Arc<Backends>>,
 }

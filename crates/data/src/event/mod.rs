@@ -132,6 +132,8 @@ pub enum Event<'a> {
     Publish(Vec<Notice>),
     /// What counts against this host from now on, beyond what the core knows by itself.
     Flaws(Flaws),
+    /// What the proxies of this host listen for from now on.
+    Listing(vipd_formats::wire::offer::Listing),
     /// Release everything cleanly, then [`Action::Exit`].
     Stop,
     /// Leave everything as it is for the next run of this daemon, then [`Action::Exit`].
@@ -179,6 +181,7 @@ impl Event<'_> {
             Self::Fence(event) => Event::Fence(event.clone()),
             Self::LoanSaved(kept) => Event::LoanSaved(*kept),
             Self::Flaws(flaws) => Event::Flaws(flaws.clone()),
+            Self::Listing(listing) => Event::Listing(listing.clone()),
             Self::Publish(notices) => Event::Publish(notices.clone()),
             Self::Stop => Event::Stop,
             Self::Restart => Event::Restart,

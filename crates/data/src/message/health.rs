@@ -105,7 +105,6 @@ pub enum Fitness<'a> {
     DatabaseRefuses { node: Option<&'a str>, found: &'a str },
     NoServerUp { node: Option<&'a str> },
     ServersTakenOut { node: Option<&'a str> },
-    BackendDown { holder: &'a str, backends: Vec<&'a str>, other: Option<&'a str> },
     TakenWithClosedPort,
     TakenWithoutRoute,
     Fit { after: Duration },
@@ -160,9 +159,6 @@ impl From<Fitness<'_>> for Words {
             )
             .about(node),
             Fitness::ServersTakenOut { node } => servers_taken_out(node).about(node),
-            Fitness::BackendDown { holder, backends, other } => {
-                backend_down(holder, &backends, other).about(holder).subject(&backends.join(" "))
-            }
             Fitness::TakenWithClosedPort => taken_with_closed_port(),
             Fitness::TakenWithoutRoute => taken_without_route(),
             Fitness::Fit { after } => info(
@@ -250,11 +246,12 @@ fn servers_taken_out(node: Option<&str>) -> Words {
     warn(
         Name::NoServerUp,
         format!(
-            "none of HAProxy's servers is up on {}, because the last ones were set to MAINT or DRAIN",
+            "none of HAProxy's servers is up on {}, where servers were set to MAINT or DRAIN, or to weight 0",
             node.unwrap_or("this host")
         ),
-        "Its new clients get errors. vipd takes that for planned work, and moves no address for it",
-        "Set them to READY when the work is done, or put that host into standby to let another one serve",
+        "Its new clients get errors. The address moves only to a host that has another server up, and uses \
+         none of those",
+        "Put them back when the work is done, or put that host into standby to let another one serve",
     )
 }
 
@@ -275,31 +272,6 @@ fn port_gone(check: &str, found: &str) -> Words {
         "Clients of that port are refused. The address stays until another host has the port",
         "If that is intended, correct the check's `port` and `test-port`, or the addresses, in the file, \
          with `vipctl edit`. Until then, a hang on a backup may go unnoticed",
-    )
-}
-
-/// `other` is a host that has not lost these backends.
-fn backend_down(holder: &str, backends: &[&str], other: Option<&str>) -> Words {
-    let noun = if backends.len() == 1 { "backend" } else { "backends" };
-    let what =
-        format!("HAProxy on {holder} has no server up for the {noun} {}", backends.join(", "));
-
-    let Some(other) = other else {
-        return warn(
-            Name::BackendDown,
-            format!("{what}, and does not check its other servers"),
-            "vipd cannot tell whether clients are served, so the address stays",
-            "Repair those servers, or add `check` to the ones that your clients need",
-        );
-    };
-    warn(
-        Name::BackendDown,
-        format!("{what}, unlike that on {other}"),
-        "Their clients get errors or a backup server. The address stays, because other backends work",
-        format!(
-            "Repair the way from {holder} to those servers. To have the address move for a backend, \
-             name it with the key `backend` in a `haproxy` check"
-        ),
     )
 }
 

@@ -139,7 +139,7 @@ names! {
     CheckRedirected = "check-redirected": [Check, Unaffected, Able, Local, Later],
     KeptTogether = "kept-together": [Proxy, Unaffected, Unable, Local, Never],
     Recovering = "recovering": [Proxy, Unaffected, Able, Local, Never],
-    KeepsFailing = "keeps-failing": [Proxy, Unaffected, Able, Shared(UNRELIABLE), SoonForHost],
+    KeepsFailing = "keeps-failing": [Proxy, Unaffected, Unable, Shared(UNRELIABLE), SoonForHost],
     // The proxy
     Unfit = "unfit": [Proxy, MayNotice, Unable, Local, Later],
     Fit = "fit": [],
@@ -151,6 +151,8 @@ names! {
     PortGone = "port-gone": [Proxy, MayNotice, Able, Local, Now],
     NoServerUp = "no-server-up": [Proxy, MayNotice, Unable, Local, Later],
     BackendDown = "backend-down": [Proxy, SomeUnserved, Unable, Local, NowIfLostOnHolder],
+    BackupLacks = "backup-lacks": [Proxy, Unaffected, Unable, Local, Later],
+    HolderLacks = "holder-lacks": [Proxy, SomeUnserved, Able, Local, Now],
     DatabaseRefuses = "database-refuses": [Check, MayNotice, Able, Local, NowOnHolder],
     ProxyDied = "proxy-died": [],
     ProxyRenewed = "proxy-renewed": [],

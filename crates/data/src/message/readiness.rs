@@ -2,35 +2,17 @@
 
 use crate::status::answer::{Requirement, Unmet};
 
-use super::{Name, Words, warn};
+use super::offer::{has_lost, lacks};
+use super::{Name, Names, Words, warn};
 
 /// A reason that has no other condition.
 pub enum Unready<'a> {
-    LostBackends { node: &'a str, unmet: &'a Unmet },
-    NoListener { node: &'a str, unmet: &'a Unmet },
     FailedAddress { node: &'a str, group: &'a str },
 }
 
 impl From<Unready<'_>> for Words {
     fn from(fact: Unready<'_>) -> Self {
         match fact {
-            Unready::LostBackends { node, unmet } => warn(
-                Name::BackendDown,
-                why_not_ready(node, unmet),
-                format!("If {node} takes over, their clients get errors or a backup server"),
-                format!(
-                    "Repair those servers, or the way from {node} to them. If they are meant for one host \
-                     only, give the `haproxy` check `effect = \"warn\"`"
-                ),
-            )
-            .about(node),
-            Unready::NoListener { node, unmet } => warn(
-                Name::PortClosed,
-                why_not_ready(node, unmet),
-                format!("If {node} takes over, clients are refused"),
-                "Let it listen on all addresses",
-            )
-            .about(node),
             Unready::FailedAddress { node, group } => warn(
                 Name::AddressInDoubt,
                 failed_address(node),
@@ -67,9 +49,7 @@ pub fn awaited(node: &str, unmet: &Unmet) -> String {
                 unmet.names
             )
         }
-        Requirement::Listener => {
-            format!("the proxy on {node} does not listen for the floating address yet")
-        }
+        Requirement::Offer => format!("the proxy on {node} does not have {} yet", unmet.names),
         Requirement::Health | Requirement::Address => format!("{node} is not yet known to work"),
     }
 }
@@ -82,25 +62,17 @@ pub fn why_not_ready(node: &str, unmet: &Unmet) -> String {
         Requirement::Servers => {
             format!("HAProxy on {node} has no server up, while another host has one")
         }
-        Requirement::Backends => {
-            format!(
-                "HAProxy on {node} has no server up for {}, unlike the holder's",
-                listed("backend", unmet)
-            )
-        }
+        Requirement::Backends => has_lost(node, &Names::from_words(&unmet.names)),
         Requirement::Ports => {
             format!("a port of the proxy can be reached on another host, but not on {node}")
         }
-        Requirement::Listener => {
-            format!(
-                "the proxy on {node} does not listen for the floating address, unlike the holder's"
-            )
-        }
+        Requirement::Offer => lacks(node, &unmet.names),
+        Requirement::Stability => format!("{node} works just now, but keeps failing"),
         Requirement::Address => failed_address(node),
         Requirement::Partners => {
             format!("{node} is not ready for {}, which moves with this group", unmet.names)
         }
-        Requirement::Health | Requirement::Stability | Requirement::Checks => {
+        Requirement::Health | Requirement::Checks => {
             format!("{node} has a fault, which `vipctl status` shows there")
         }
     }
@@ -114,7 +86,5 @@ fn failed_address(node: &str) -> String {
 
 /// Such as "the backends shop, blog".
 fn listed(noun: &str, unmet: &Unmet) -> String {
-    let names: Vec<_> = unmet.names.split_whitespace().collect();
-    let plural = if names.len() == 1 { "" } else { "s" };
-    format!("the {noun}{plural} {}", names.join(", "))
+    Names::from_words(&unmet.names).phrase(noun)
 }

@@ -4,6 +4,7 @@
 //! processor time and its connections. Where those cannot tell, nothing moves.
 
 mod look;
+mod servers;
 mod watched;
 
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use vipd_formats::types::Instant;
 
 pub use look::{Connection, Design, Listener, Look, SAMPLE_SIZE, Side};
+pub use servers::ServerHistory;
 pub use watched::{Clues, Grace, Sign, Watched};
 
 /// A proxy that accepts each client within this time is merely busy.

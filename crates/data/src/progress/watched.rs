@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use vipd_formats::config::{Check, Config, Probe, Product, SHORTEST_HANG};
 use vipd_formats::types::Family;
-use vipd_formats::wire::peer::fact::BackendId;
+use vipd_formats::wire::offer::Backends;
 
 use super::Times;
 
@@ -25,14 +26,6 @@ pub enum Sign {
     Waiting,
     /// It has other ports for clients, but not the one that the check names.
     PortGone,
-    /// HAProxy has servers, and none of them is up.
-    NoServerUp,
-    /// The same, because an operator has set the last ones to MAINT or DRAIN.
-    ServersTakenOut,
-    /// At least one is up.
-    ServerUp,
-    /// All that it checks are down, and it has others.
-    OnlyUnchecked,
     /// HAProxy has just started or reloaded, and has servers that it has not checked yet.
     NotCheckedYet,
     /// The database whose role the check asks for refuses clients.
@@ -42,10 +35,6 @@ pub enum Sign {
 }
 
 impl Sign {
-    pub fn lacks_servers(self) -> bool {
-        matches!(self, Self::NoServerUp | Self::ServersTakenOut)
-    }
-
     pub fn leaves_check_waiting(self) -> bool {
         matches!(self, Self::Waiting | Self::Slow | Self::Full | Self::Stalled)
     }
@@ -69,10 +58,8 @@ pub struct Clues {
     pub hung_for: Duration,
     /// Why a failure may soon be over, or soon be shared.
     pub grace: Option<Grace>,
-    /// The backends of HAProxy that have no server up.
-    pub lost_backends: Vec<String>,
-    /// Those in which a server has passed its check.
-    pub working_backends: Vec<BackendId>,
+    /// What HAProxy offers.
+    pub backends: Option<Arc<Backends>>,
 }
 
 /// What a check needs to know from the rest of the file, to look at its proxy.

@@ -11,7 +11,7 @@ pub enum Requirement {
     Health,
     /// Its proxy runs.
     Proxy,
-    /// After repeated failures, its proxy has run for some time.
+    /// It does not keep failing, and after repeated failures its proxy has run for some time.
     Stability,
     /// Its checks have passed with that proxy.
     Checks,
@@ -21,8 +21,8 @@ pub enum Requirement {
     Backends,
     /// Its ports answer the other hosts, if those of another host do.
     Ports,
-    /// Its proxy listens for the floating address, if the holder's does.
-    Listener,
+    /// It has each port, site and backend of the holder.
+    Offer,
     /// The floating address has not failed here in a way whose repair cannot be seen.
     Address,
     /// It is ready for the groups that are kept together with this one.
@@ -38,7 +38,7 @@ named!(Requirement {
     "servers" => Servers,
     "backends" => Backends,
     "ports" => Ports,
-    "listener" => Listener,
+    "offer" => Offer,
     "address" => Address,
     "partners" => Partners,
 });
@@ -47,7 +47,7 @@ named!(Requirement {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unmet {
     pub requirement: Requirement,
-    /// The checks, backends or groups concerned, separated by spaces.
+    /// The checks, backends or groups concerned, separated by spaces. For an offer, it is a phrase.
     pub names: String,
 }
 
@@ -94,6 +94,12 @@ impl Answer {
             None => Self::NotYetKnown(requirement.unmet_for(&[names])),
             Some(false) => Self::No(requirement.unmet_for(&[names])),
         }
+    }
+
+    /// The worst of some answers, and of equals the first.
+    pub fn worst(answers: impl IntoIterator<Item = Self>) -> Self {
+        let worse = |worst: Self, next: Self| if next.is_worse_than(&worst) { next } else { worst };
+        answers.into_iter().fold(Self::Yes, worse)
     }
 
     pub fn is_worse_than(&self, other: &Self) -> bool {

@@ -54,6 +54,9 @@ pub struct Status {
     /// When it last loaded a file since then, if it has.
     #[serde(default)]
     pub reloaded: Option<Instant>,
+    /// Up to when it has seen the changes of its proxies' ports, sites and backends, if it compares any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offer_read: Option<Instant>,
     /// The other nodes and routers.
     pub peers: Vec<PeerStatus>,
     /// The groups, in the order of the configuration.

@@ -16,6 +16,9 @@ pub struct Readiness {
     pub ready: Ready,
     /// What is awaited, or why the host is not ready, for people. It is empty for `yes`.
     pub why: String,
+    /// With `yes`: why its service could not be tested, for people. It would take over, and may not serve.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub untested: Option<String>,
 }
 
 /// The three answers.
@@ -38,7 +41,7 @@ impl Readiness {
         match answer {
             Answer::Yes => Self::default(),
             Answer::NotYetKnown(unmet) => {
-                Self { ready: Ready::NotYetKnown, why: awaited(node, unmet) }
+                Self { ready: Ready::NotYetKnown, why: awaited(node, unmet), untested: None }
             }
             Answer::No(unmet) => Self::no(why_not_ready(node, unmet)),
         }
@@ -55,7 +58,7 @@ impl Readiness {
     }
 
     fn no(why: String) -> Self {
-        Self { ready: Ready::No, why }
+        Self { ready: Ready::No, why, untested: None }
     }
 }
 

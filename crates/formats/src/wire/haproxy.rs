@@ -1,45 +1,71 @@
-//! The table of servers that HAProxy sends for `show stat`, in CSV (management.txt §9.1).
+//! What HAProxy answers to `show info` and `show stat`. The table is in CSV (management.txt §9.1).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+
+/// An answer to `show stat`, with or without one to `show info` before it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Table {
+    /// The process that has answered.
+    pub process: Option<Process>,
+    /// Its backends, in the order of its file.
+    pub backends: Vec<Backend>,
+}
+
+/// A worker of HAProxy. Each reload starts a new one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Process {
+    /// Its number.
+    pub pid: u32,
+    /// For how many seconds it has run.
+    pub uptime: u64,
+}
+
+/// A backend in HAProxy's table.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Backend {
+    /// Its name.
+    pub name: String,
+    /// How many requests have got no connection to a server, also because there was none.
+    pub failed_requests: u64,
+    /// Its servers.
+    pub servers: Vec<Server>,
+}
 
 /// A server in HAProxy's table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Server {
-    /// Its backend.
-    pub backend: String,
     /// Its name.
     pub name: String,
     /// Its state.
     pub state: State,
     /// Whether it gets clients only when the others are down, like one with a sorry page.
     pub is_backup: bool,
-    /// Whether an operator has set it to MAINT or DRAIN. A name without an address is no such order, and
-    /// neither is the state of a server with an agent, which can give the same orders.
+    /// Whether it is in MAINT or DRAIN, as an operator would set it. A name without an address is no such
+    /// order, and neither is the state of a server with an agent, which can give the same orders.
     pub is_taken_out: bool,
+    /// Whether it has such an agent.
+    pub has_agent: bool,
+    /// Whether its weight is above 0. Otherwise only `use-server` or a cookie leads clients to it.
+    pub has_weight: bool,
     /// For how many seconds it has had its state.
     pub age: Option<u64>,
-}
-
-impl Server {
-    /// Its name in HAProxy's commands: `backend/name`.
-    pub fn path(&self) -> String {
-        format!("{}/{}", self.backend, self.name)
-    }
 }
 
 /// The state of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It gets new clients.
+    /// It passes its check.
     Up,
     /// It gets no new clients: its check fails, or it is drained.
     Down,
-    /// An operator took it out of service.
+    /// It is out of service.
     Maintenance,
     /// It was not checked yet. Until then it counts as up.
     Unchecked,
-    /// It has no check, so HAProxy sends it clients whether it works or not. An unknown state shows as little.
+    /// It has no check, so HAProxy sends it clients whether it works or not.
     WithoutCheck,
+    /// vipd does not know this state.
+    Unknown,
 }
 
 /// Why a text is not such a table.
@@ -56,44 +82,37 @@ pub enum Error {
     Short(u64),
 }
 
-/// The servers of a table; lines of frontends, backends and listeners are left out.
-///
-/// # Errors
-/// The text does not start with the names of its fields, or a line is incomplete.
-pub fn servers(text: &str) -> Result<Vec<Server>, Error> {
-    lines_of(SERVER, text)
-}
-
-/// Whether a table has the line of this backend.
-///
-/// # Errors
-/// As [`servers`].
-pub fn has_backend(text: &str, name: &str) -> Result<bool, Error> {
-    Ok(lines_of(BACKEND, text)?.iter().any(|line| line.backend == name))
-}
-
-/// The names of the backends whose regular servers all get no clients, in alphabetical order.
-pub fn lost_backends(servers: &[Server]) -> Vec<String> {
-    let mut is_lost = BTreeMap::new();
-    for server in servers.iter().filter(|server| !server.is_backup) {
-        let is_out = matches!(server.state, State::Down | State::Maintenance);
-        *is_lost.entry(&server.backend).or_insert(true) &= is_out;
-    }
-    is_lost.into_iter().filter(|(_, is_lost)| *is_lost).map(|(name, _)| name.clone()).collect()
-}
-
-/// The names of the backends in which a regular server has passed its check, in alphabetical order.
-pub fn working_backends(servers: &[Server]) -> BTreeSet<&str> {
-    let up = servers.iter().filter(|server| server.state == State::Up && !server.is_backup);
-    up.map(|server| server.backend.as_str()).collect()
-}
-
 /// The `type` of a backend's line, and of a server's.
 const BACKEND: &str = "1";
 const SERVER: &str = "2";
 
-fn lines_of(kind: &str, text: &str) -> Result<Vec<Server>, Error> {
-    let text = text.trim_start();
+impl Table {
+    /// Reads an answer. Lines of frontends and listeners are left out.
+    ///
+    /// # Errors
+    /// The table does not start with the names of its fields, or a line is incomplete.
+    pub fn read(text: &str) -> Result<Self, Error> {
+        let text = text.trim_start();
+        let sections = text.split_once("\n\n").filter(|_| text.starts_with("Name:"));
+        let (info, table) = sections.unwrap_or(("", text));
+        Ok(Self { process: process(info), backends: backends(table.trim_start())? })
+    }
+
+    /// The servers of all backends.
+    pub fn servers(&self) -> impl Iterator<Item = &Server> {
+        self.backends.iter().flat_map(|backend| &backend.servers)
+    }
+}
+
+fn process(info: &str) -> Option<Process> {
+    let value = |name| info.lines().find_map(|line| line.strip_prefix(name));
+    Some(Process {
+        pid: value("Pid: ")?.parse().ok()?,
+        uptime: value("Uptime_sec: ")?.parse().ok()?,
+    })
+}
+
+fn backends(text: &str) -> Result<Vec<Backend>, Error> {
     let first = text.lines().next().ok_or(Error::Nothing)?;
     let columns = first.strip_prefix("# ").and_then(Columns::of).ok_or_else(|| {
         let clean = first.chars().filter(|c| !c.is_control()).take(100);
@@ -102,28 +121,44 @@ fn lines_of(kind: &str, text: &str) -> Result<Vec<Server>, Error> {
 
     let mut table = csv::ReaderBuilder::new().flexible(true).from_reader(text.as_bytes());
     let mut line = csv::StringRecord::new();
-    let mut found = Vec::new();
+    let mut found: Vec<Backend> = Vec::new();
     let mut trackers = Vec::new();
     // Reading a text cannot fail.
     while table.read_record(&mut line).unwrap_or(false) {
         let number = line.position().map_or(0, csv::Position::line);
         let field = |column: usize| line.get(column).ok_or(Error::Short(number));
         let optional = |column: Option<usize>| field(column?).ok().filter(|text| !text.is_empty());
-        if field(columns.kind)? != kind {
+        let count = |column| optional(column).and_then(|digits| digits.parse::<u64>().ok());
+        let kind = field(columns.kind)?;
+        if kind != BACKEND && kind != SERVER {
+            continue;
+        }
+
+        // The lines of a backend follow each other.
+        let name = field(columns.backend)?;
+        if found.last().is_none_or(|last| last.name != name) {
+            found.push(Backend { name: name.to_owned(), ..Backend::default() });
+        }
+        let place = found.len() - 1;
+        let Some(backend) = found.last_mut() else { continue };
+        if kind == BACKEND {
+            backend.failed_requests = count(columns.failed).unwrap_or_default();
             continue;
         }
 
         let status = field(columns.status)?;
         if let Some(tracked) = status.strip_prefix("MAINT (via ") {
-            trackers.push((found.len(), tracked.trim_end_matches(')').to_owned()));
+            trackers.push((place, backend.servers.len(), tracked.trim_end_matches(')').to_owned()));
         }
-        found.push(Server {
-            backend: field(columns.backend)?.to_owned(),
+        let has_agent = optional(columns.agent).is_some();
+        backend.servers.push(Server {
             name: field(columns.name)?.to_owned(),
             state: state(status, field(columns.check)?),
             is_backup: columns.backup.map(field).transpose()? == Some("1"),
-            is_taken_out: is_order(status) && optional(columns.agent).is_none(),
-            age: optional(columns.age).and_then(|seconds| seconds.parse().ok()),
+            is_taken_out: is_order(status) && !has_agent,
+            has_agent,
+            has_weight: count(columns.weight) != Some(0),
+            age: count(columns.age),
         });
     }
 
@@ -131,13 +166,17 @@ fn lines_of(kind: &str, text: &str) -> Result<Vec<Server>, Error> {
     Ok(found)
 }
 
-/// A server that tracks another one is in maintenance for the same reason. `trackers` has its place, and
-/// the other one as `backend/name`.
-fn follow_tracked(servers: &mut [Server], trackers: Vec<(usize, String)>) {
-    let taken_out = servers.iter().filter(|server| server.is_taken_out && !trackers.is_empty());
-    let taken_out: BTreeSet<_> = taken_out.map(Server::path).collect();
-    for (place, tracked) in trackers {
-        if let Some(server) = servers.get_mut(place) {
+/// A server that tracks another one is in maintenance for the same reason. `trackers` has the places of its
+/// backend and of itself, and the other one as `backend/name`.
+fn follow_tracked(backends: &mut [Backend], trackers: Vec<(usize, usize, String)>) {
+    let mut taken_out = BTreeSet::new();
+    for backend in backends.iter().filter(|_| !trackers.is_empty()) {
+        let servers = backend.servers.iter().filter(|server| server.is_taken_out);
+        taken_out.extend(servers.map(|server| format!("{}/{}", backend.name, server.name)));
+    }
+
+    for (backend, place, tracked) in trackers {
+        if let Some(server) = backends.get_mut(backend).and_then(|b| b.servers.get_mut(place)) {
             server.is_taken_out = taken_out.contains(&tracked);
         }
     }
@@ -158,6 +197,8 @@ struct Columns {
     backup: Option<usize>,
     agent: Option<usize>,
     age: Option<usize>,
+    weight: Option<usize>,
+    failed: Option<usize>,
 }
 
 impl Columns {
@@ -173,6 +214,8 @@ impl Columns {
             backup: column("bck"),
             agent: column("agent_status"),
             age: column("lastchg"),
+            weight: column("weight"),
+            failed: column("econ"),
         })
     }
 }
@@ -185,7 +228,8 @@ fn state(status: &str, check: &str) -> State {
         "UP" if unchecked => State::Unchecked,
         "UP" => State::Up,
         "DOWN" | "NOLB" | "DRAIN" => State::Down,
-        _ => State::WithoutCheck,
+        _ if status == "no check" => State::WithoutCheck,
+        _ => State::Unknown,
     }
 }
 
@@ -194,6 +238,10 @@ mod tests {
     use super::*;
 
     const HEADER: &str = "# pxname,svname,status,weight,check_status,type,last_chk,";
+
+    fn servers(text: &str) -> Result<Vec<Server>, Error> {
+        Ok(Table::read(text)?.servers().cloned().collect())
+    }
 
     fn states(rows: &str) -> Vec<State> {
         servers(&format!("{HEADER}\n{rows}\n\n")).unwrap().iter().map(|s| s.state).collect()
@@ -215,7 +263,7 @@ mod tests {
             ("MAINT", "INI", State::Maintenance),
             ("MAINT (via b/s)", "", State::Maintenance),
             ("MAINT(resolution)", "", State::Maintenance),
-            ("WARMING", "L4OK", State::WithoutCheck),
+            ("WARMING", "L4OK", State::Unknown),
         ];
         for (status, check, state) in rows {
             assert_eq!(states(&format!("b,s,{status},1,{check},2,,")), [state], "{status} {check}");
@@ -227,7 +275,7 @@ mod tests {
         let rows =
             "b,FRONTEND,OPEN,,,0,,\nb,s,\"UP\",1,L4OK,2,\"a, \"\"b\"\"\",\nb,BACKEND,UP,1,,1,,";
         let found = servers(&format!("{HEADER}\n{rows}\n")).unwrap();
-        assert_eq!(found.iter().map(Server::path).collect::<Vec<_>>(), ["b/s"]);
+        assert_eq!(found.iter().map(|server| &server.name).collect::<Vec<_>>(), ["s"]);
         assert_eq!(found[0].state, State::Up);
     }
 
@@ -238,16 +286,22 @@ mod tests {
             a,name,MAINT (resolution),,2,\na,agent,MAINT,,2,CHECKED\na,agent2,DRAIN (agent),L4OK,2,\n\
             b,maint,MAINT (via a/maint),,2,\nb,name,MAINT (via a/name),,2,\nb,down,DOWN,L4CON,2,\n";
         let all = servers(table).unwrap();
-        let taken_out: Vec<_> = all.iter().filter(|s| s.is_taken_out).map(Server::path).collect();
-        assert_eq!(taken_out, ["a/maint", "a/drain", "a/failing", "b/maint"]);
+        let taken_out: Vec<_> = all.iter().filter(|s| s.is_taken_out).map(|s| &s.name).collect();
+        assert_eq!(taken_out, ["maint", "drain", "failing", "maint"]);
     }
 
     #[test]
-    fn a_backend_with_only_its_sorry_page_is_lost() {
-        let table = "# pxname,svname,status,bck,check_status,type\n\
-            shop,a,DOWN,0,L4CON,2\nshop,sorry,no check,1,,2\n\
-            blog,a,DOWN,0,L4CON,2\nblog,b,UP,0,L4OK,2\ncertbot,a,no check,0,,2\n";
-        assert_eq!(lost_backends(&servers(table).unwrap()), ["shop"]);
+    fn the_process_the_weights_and_empty_backends_are_read() {
+        let text = "Name: HAProxy\nPid: 7\nUptime_sec: 90\n\n\
+            # pxname,svname,status,weight,econ,check_status,type\n\
+            shop,a,UP,0,1,L4OK,2\nshop,BACKEND,UP,0,5,,1\nempty,BACKEND,UP,0,0,,1\n\n";
+        let Table { process, backends } = Table::read(text).unwrap();
+
+        assert_eq!(process, Some(Process { pid: 7, uptime: 90 }));
+        assert_eq!((backends[0].failed_requests, backends[0].servers[0].has_weight), (5, false));
+        assert_eq!(backends[1], Backend { name: "empty".into(), ..Backend::default() });
+        let refusal = Table::read("Name: HAProxy\nPid: 7\n\nNo such proxy.\n\n");
+        assert_eq!(refusal, Err(Error::Other("No such proxy.".into())));
     }
 
     #[test]

@@ -10,6 +10,7 @@
 //! * [`haproxy`], [`postgresql`]: the answers of these servers to checks.
 //! * [`icmp`]: echo requests and replies.
 //! * [`nginx`]: its files, and the titles of its processes.
+//! * [`offer`]: the ports, sites and backends of a host.
 //! * [`peer`]: the authenticated messages of the voters.
 //! * [`text`]: files as editors save them.
 //! * [`tickle`]: packets that make clients notice that their connection is gone.
@@ -23,6 +24,7 @@ pub mod haproxy;
 pub mod icmp;
 mod ip;
 pub mod nginx;
+pub mod offer;
 pub mod peer;
 pub mod postgresql;
 pub mod test_frame;

@@ -1,18 +1,15 @@
 //! Asks HAProxy on its admin socket how many servers are up.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
-use vipd_data::progress::{Clues, Sign};
-use vipd_formats::wire::haproxy::{
-    Server, State, has_backend, lost_backends, servers, working_backends,
-};
-use vipd_formats::wire::peer::fact::BackendId;
+use vipd_data::progress::{Clues, ServerHistory, Sign};
+use vipd_formats::wire::haproxy::{State, Table};
 
 use crate::net::unix_sessions;
+use crate::system::clock;
 use crate::system::reason::reason;
 
 use super::{Kind, Limit, ProbeError, ProbeResult};
@@ -25,61 +22,18 @@ const FIRST_SIZE: usize = 8 << 10;
 const MAX_SESSIONS: usize = 10;
 /// Arguments of `show stat`: every proxy, and the kinds of lines.
 const ALL: &str = "-1";
-const SERVERS: u8 = 4;
 const BACKENDS_AND_SERVERS: u8 = 6;
 
 pub(super) struct Haproxy {
     socket: PathBuf,
     backend: Option<(String, u32)>,
     clues: Clues,
-    memory: Memory,
-}
-
-/// Which servers show why none is up.
-enum Memory {
-    Nothing,
-    /// These were up at the last run.
-    Up(BTreeSet<String>),
-    /// None is up since these were taken out. One that had failed before its order is not among them.
-    TakenOut(BTreeSet<String>),
-}
-
-impl Memory {
-    fn sign(&mut self, servers: &[Server]) -> Option<Sign> {
-        let sign = sign(servers);
-        if sign != Some(Sign::NoServerUp) {
-            let is_up = |server: &&Server| matches!(server.state, State::Up | State::WithoutCheck);
-            *self = Self::Up(servers.iter().filter(is_up).map(Server::path).collect());
-            return sign;
-        }
-
-        let taken_out = servers.iter().filter(|server| server.is_taken_out);
-        let taken_out: BTreeSet<_> = taken_out.map(Server::path).collect();
-        let causes = match std::mem::replace(self, Self::Nothing) {
-            Self::Nothing => taken_out_last(servers),
-            Self::Up(last) => &last & &taken_out,
-            Self::TakenOut(causes) => causes,
-        };
-
-        let is_intended = !causes.is_disjoint(&taken_out);
-        *self = Self::TakenOut(causes);
-        if is_intended { Some(Sign::ServersTakenOut) } else { sign }
-    }
-}
-
-/// The servers that were taken out after all others had failed. A vipd that has just started has no other
-/// memory.
-fn taken_out_last(servers: &[Server]) -> BTreeSet<String> {
-    let failed = servers.iter().filter(|server| !server.is_taken_out);
-    let last_failure = failed.map(|server| server.age).min();
-
-    let is_later = |server: &&Server| last_failure.is_none_or(|age| server.age < age);
-    servers.iter().filter(|server| server.is_taken_out).filter(is_later).map(Server::path).collect()
+    history: ServerHistory,
 }
 
 impl Haproxy {
     pub(super) fn new(socket: PathBuf, backend: Option<(String, u32)>) -> Self {
-        Self { socket, backend, clues: Clues::default(), memory: Memory::Nothing }
+        Self { socket, backend, clues: Clues::default(), history: ServerHistory::default() }
     }
 
     async fn ask(&self, question: &str) -> io::Result<String> {
@@ -91,9 +45,10 @@ impl Haproxy {
         Ok(String::from_utf8(bytes).unwrap_or_else(|e| lossy(e.as_bytes())))
     }
 
-    /// The table for `show stat` with these arguments.
-    async fn table(&mut self, of: &str, limit: &mut Limit) -> Result<String, ProbeError> {
-        let question = format!("show stat {of} -1\n");
+    /// The table of the proxies with this name or number.
+    async fn table(&mut self, of: &str, limit: &mut Limit) -> Result<Table, ProbeError> {
+        let info = if self.backend.is_none() { "show info;" } else { "" };
+        let question = format!("{info}show stat {of} {BACKENDS_AND_SERVERS} -1\n");
         let path = self.socket.display();
         let answer = limit.run(self.ask(&question), "HAProxy does not answer").await;
         let is_answered = matches!(answer, Ok(Ok(_)));
@@ -124,23 +79,19 @@ impl Haproxy {
         if answer.len() as u64 >= MAX_ANSWER {
             return Err(ProbeError::Unknown("HAProxy's table is longer than 8 MiB".to_owned()));
         }
-        Ok(answer)
+        Ok(Table::read(&answer).map_err(|e| e.to_string())?)
     }
 
-    /// The servers of one backend.
+    /// The table of one backend.
     ///
     /// HAProxy answers for the first section with that name, which may be a frontend, and else reads
     /// the name as a number. Only then is the whole table needed, which can be long.
-    async fn servers_of(
-        &mut self,
-        name: &str,
-        limit: &mut Limit,
-    ) -> Result<Vec<Server>, ProbeError> {
+    async fn table_of(&mut self, name: &str, limit: &mut Limit) -> Result<Table, ProbeError> {
         for proxies in [name, ALL] {
-            let table = self.table(&format!("{proxies} {BACKENDS_AND_SERVERS}"), limit).await?;
-            if has_backend(&table, name).map_err(|e| e.to_string())? {
-                let all = servers(&table).map_err(|e| e.to_string())?;
-                return Ok(all.into_iter().filter(|server| server.backend == name).collect());
+            let mut table = self.table(proxies, limit).await?;
+            table.backends.retain(|backend| backend.name == name);
+            if !table.backends.is_empty() {
+                return Ok(table);
             }
         }
         Err(format!("HAProxy has no backend {name}").into())
@@ -150,21 +101,18 @@ impl Haproxy {
 impl Kind for Haproxy {
     async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
         self.clues = Clues::default();
-        let found = if let Some((name, _)) = self.backend.clone() {
-            self.servers_of(&name, limit).await?
+        let table = if let Some((name, _)) = self.backend.clone() {
+            self.table_of(&name, limit).await?
         } else {
-            let table = self.table(&format!("{ALL} {SERVERS}"), limit).await?;
-            servers(&table).map_err(|e| e.to_string())?
+            let table = self.table(ALL, limit).await?;
+            self.clues.backends = Some(self.history.follow(clock::now(), &table));
+            table
         };
 
-        let result = judge(&found, self.backend.as_ref());
+        let states: Vec<_> = table.servers().map(|server| server.state).collect();
+        let result = judge(&states, self.backend.as_ref());
         if matches!(result, Err(ProbeError::Unknown(_))) {
             self.clues.sign = Some(Sign::NotCheckedYet);
-        } else if self.backend.is_none() {
-            self.clues.sign = self.memory.sign(&found);
-            self.clues.lost_backends = lost_backends(&found);
-            self.clues.working_backends =
-                working_backends(&found).into_iter().map(BackendId::of).collect();
         }
         result
     }
@@ -174,20 +122,9 @@ impl Kind for Haproxy {
     }
 }
 
-fn sign(servers: &[Server]) -> Option<Sign> {
-    let has = |state| servers.iter().any(|server| server.state == state);
-    if has(State::Up) {
-        Some(Sign::ServerUp)
-    } else if has(State::WithoutCheck) {
-        Some(if has(State::Down) { Sign::OnlyUnchecked } else { Sign::ServerUp })
-    } else {
-        (!servers.is_empty()).then_some(Sign::NoServerUp)
-    }
-}
-
-fn judge(servers: &[Server], backend: Option<&(String, u32)>) -> ProbeResult {
-    let count = |state| servers.iter().filter(|s| s.state == state).count();
-    let up = count(State::Up) + count(State::WithoutCheck);
+fn judge(servers: &[State], backend: Option<&(String, u32)>) -> ProbeResult {
+    let count = |state| servers.iter().filter(|found| **found == state).count();
+    let up = count(State::Up) + count(State::WithoutCheck) + count(State::Unknown);
     let unchecked = count(State::Unchecked);
     let serving = servers.len() - count(State::Maintenance);
     let place = backend.map_or("HAProxy", |(name, _)| name);
@@ -218,64 +155,8 @@ mod tests {
         assert!(text.contains("`mode 660`") && text.contains("in the group"), "{text}");
     }
 
-    fn with_states(states: &[State]) -> Vec<Server> {
-        states.iter().map(|state| server("s", *state, 0)).collect()
-    }
-
-    /// Those in maintenance are there by an order.
-    fn server(name: &str, state: State, age: u64) -> Server {
-        Server {
-            backend: "b".into(),
-            name: name.into(),
-            state,
-            is_backup: false,
-            is_taken_out: state == State::Maintenance,
-            age: Some(age),
-        }
-    }
-
-    #[test]
-    fn the_last_server_that_was_up_shows_whether_an_operator_is_at_work() {
-        use State::{Down, Maintenance, Up};
-        let mut memory = Memory::Nothing;
-        for (first, second, expected) in [
-            (Up, Up, Sign::ServerUp),
-            (Maintenance, Maintenance, Sign::ServersTakenOut),
-            (Down, Down, Sign::NoServerUp),
-            (Maintenance, Down, Sign::ServersTakenOut),
-            (Up, Maintenance, Sign::ServerUp),
-            (Down, Maintenance, Sign::NoServerUp),
-            (Maintenance, Maintenance, Sign::NoServerUp),
-            (Down, Up, Sign::ServerUp),
-            (Down, Maintenance, Sign::ServersTakenOut),
-        ] {
-            let table = [server("first", first, 0), server("second", second, 0)];
-            assert_eq!(memory.sign(&table), Some(expected), "{first:?} {second:?}");
-        }
-    }
-
-    #[test]
-    fn after_a_restart_of_vipd_the_latest_change_decides() {
-        for (age, expected) in [(5, Sign::ServersTakenOut), (60, Sign::NoServerUp)] {
-            let table = [server("dead", State::Down, 60), server("other", State::Maintenance, age)];
-            assert_eq!(Memory::Nothing.sign(&table), Some(expected));
-        }
-    }
-
     fn result(states: &[State], least: Option<u32>) -> ProbeResult {
-        judge(&with_states(states), least.map(|n| ("b".to_owned(), n)).as_ref())
-    }
-
-    #[test]
-    fn no_server_is_up_only_if_none_lacks_a_check() {
-        use State::{Down, Maintenance, WithoutCheck};
-        for (states, expected) in [
-            ([WithoutCheck, Down], Sign::OnlyUnchecked),
-            ([WithoutCheck, Maintenance], Sign::ServerUp),
-            ([Maintenance, Down], Sign::NoServerUp),
-        ] {
-            assert_eq!(sign(&with_states(&states)), Some(expected), "{states:?}");
-        }
+        judge(states, least.map(|n| ("b".to_owned(), n)).as_ref())
     }
 
     #[test]

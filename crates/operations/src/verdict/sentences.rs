@@ -205,6 +205,7 @@ fn safety(group: &Group, summary: &Summary) -> Option<String> {
             "vipd does not know whether every backup can take over".to_owned()
         }
         Some(_) if has_trouble => return None,
+        Some(_) if let Some(untested) = group.untested_words() => untested,
         Some(1) => "Safe if 1 more host fails".to_owned(),
         Some(n) => format!("Safe if {n} more hosts fail"),
     })

@@ -204,6 +204,14 @@ impl Group {
         self.backups.iter().find(|backup| backup.readiness.ready == ready)
     }
 
+    /// The sentence for a backup that would take over, and whose service could not be tested.
+    pub fn untested_words(&self) -> Option<String> {
+        self.backups.iter().find_map(|Backup { host, readiness }| {
+            let why = readiness.untested.as_ref()?;
+            Some(format!("{host} can take over, but its service is untested, because {why}"))
+        })
+    }
+
     /// Its [obstacle](Self::obstacle) in a few words.
     pub fn obstacle_words(&self, summary: &Summary) -> Option<String> {
         let obstacle = self.obstacle.as_ref()?;
@@ -361,7 +369,7 @@ impl Problem {
     }
 
     /// What is wrong, without the effect and the advice.
-    pub(crate) fn first_sentence(&self) -> &str {
+    pub fn first_sentence(&self) -> &str {
         headline(&self.text)
     }
 

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use vipd_data::event::Action;
-use vipd_formats::config::{Hook, Probe, Product, Proxy, Run};
+use vipd_formats::config::{Probe, Run};
 use vipd_formats::types::{Instant, VoterIx, Voters};
 use vipd_formats::wire::client_probe::Answer;
 use vipd_formats::wire::peer::fact::Fact;
@@ -321,25 +321,6 @@ pub(super) fn named_port(host: &Host, group: &Group) -> Option<u16> {
 }
 
 impl GroupProbe {
-    /// Whether the proxy of this backup would refuse the clients of the floating address, unlike the holder's.
-    pub(super) fn lacks_listener(&self, host: &Host, now: Instant, group: &Group) -> bool {
-        let Some(port) = self.lookout.port() else { return false };
-        if !self.comparison.is_listed || self.comparison.has_own_port(port) {
-            return false;
-        }
-
-        // A name server begins to listen when its host gets the address, and a hook may restart any proxy.
-        let stays_as_it_is =
-            |proxy: &Proxy| proxy.run == Run::Always && proxy.product() != Product::Dns;
-        let mut hooks = host.config().hooks.iter().filter(|hook| hook.is_about(&group.config.name));
-        let is_settled = group.config.proxy.as_ref().is_some_and(stays_as_it_is)
-            && !hooks.any(Hook::may_start_service);
-
-        let holder = host.active_node(now, group).map(|name| name_hash(&name));
-        let is_on_holder = holder.is_some_and(|holder| self.comparison.has_port(holder, port));
-        is_settled && is_on_holder && named_port(host, group).is_some()
-    }
-
     /// Asks the other `nodes` what is due, and tells them what this host has found.
     fn ask_ports(
         &mut self,

@@ -612,7 +612,6 @@ impl ClientProbe {
                 {
                     out.push(Action::AwaitClient(*id, address));
                 }
-                limits.lacks_listener = probe.lacks_listener(host, now, group);
                 limits.ports = probe.comparison.own_evidence();
                 if limits.ports == PortEvidence::Closed {
                     limits.flaw = limits.flaw.or(Some(Standing::PortClosed));

@@ -40,13 +40,10 @@ impl PeerHealth {
             .filter(|(_, check)| check.verdict == Some(true))
             .map(|(name, _)| name)
             .collect();
-        let server_since = |check: &str| {
-            let reports =
+        let has_server_elsewhere = |check: &str| {
+            let mut reports =
                 nodes.iter().filter_map(|node| self.fact(now, *node, Fact::Servers { check }));
-            reports
-                .filter(|servers| servers.verdict == Some(true))
-                .map(|servers| servers.since)
-                .min()
+            reports.any(|servers| servers.verdict == Some(true))
         };
 
         let groups = || host.groups().values();
@@ -57,10 +54,18 @@ impl PeerHealth {
 
         host.new_checks.record_passes_elsewhere(now, |name| passing.contains(name));
 
-        let mut has_changed = false;
+        let (me, mut has_changed) = (host.me(), false);
         host.each_group(out, |group, out| {
             let for_checks = group.set_passing_elsewhere(now, |name| passing.contains(name), out);
-            let for_servers = group.health.compare_servers(now, group.has_clients(), server_since);
+            // A host without clients has no maintenance window to keep.
+            let (is_holder, findings) = (group.has_clients(), self.findings(group.id));
+            let for_servers = group.health.set_relief(now, |check| {
+                if is_holder {
+                    findings.is_some_and(|findings| findings.has_relief(me, check))
+                } else {
+                    has_server_elsewhere(check)
+                }
+            });
             let runs_on = running.remove(&group.id);
             let for_proxy = group.proxy.as_mut().is_some_and(|proxy| proxy.set_elsewhere(runs_on));
 

@@ -2,22 +2,29 @@
 //! theirs.
 
 mod comparison;
+mod exchange;
+mod offers;
 mod own;
 mod readiness;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use vipd_data::event::Action;
 use vipd_data::status::Standing;
-use vipd_formats::config::{Config, Probe};
-use vipd_formats::types::{Instant, Named as _, VoterIx};
-use vipd_formats::wire::peer::fact::{BackendId, Fact};
+use vipd_formats::config::Config;
+use vipd_formats::types::{GroupId, Instant, Named as _, VoterIx};
+use vipd_formats::wire::offer::Listing;
+use vipd_formats::wire::peer::fact::Fact;
 use vipd_formats::wire::peer::health::{CheckHealth, ProxyHealth, ProxyState};
 use vipd_formats::wire::peer::{Message, Payload, name_hash};
 
 use crate::controllers::lease::gate_state::GateState;
 use crate::host::{Host, presence};
 use crate::parts::lease::Lease;
+use crate::parts::offer::findings::Findings;
+
+use exchange::{Fetched, Published};
 
 /// How often the health is sent.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -47,6 +54,10 @@ pub(crate) struct PeerHealth {
     has_news: bool,
     /// When the readiness of this host was last reviewed.
     reviewed_at: Instant,
+    /// What the proxies of this host listen for.
+    listing: Listing,
+    published: Published,
+    findings: BTreeMap<GroupId, Findings>,
 }
 
 /// The last entries of a node, with the time of receipt.
@@ -58,6 +69,7 @@ struct NodeHealth {
     results: BTreeMap<u64, (Instant, CheckHealth)>,
     /// When its present run of vipd began to talk with this one.
     session_since: Option<Instant>,
+    offers: Fetched,
 }
 
 /// What a node says about a check or a fact.
@@ -86,7 +98,6 @@ impl PeerHealth {
             facts.extend([
                 Fact::Full { check },
                 Fact::Servers { check },
-                Fact::LostBackends { check },
                 Fact::TakesClients { check },
                 Fact::NewCheck { check },
             ]);
@@ -195,9 +206,19 @@ impl PeerHealth {
         // Without a channel to the peers until now nothing was sent, and that does not count as
         // late.
         let new = Self::new(host.config(), self.send_at.max(now));
-        let Self { nodes: reports, sent_at, is_settled, .. } = std::mem::replace(self, new);
-        self.sent_at = sent_at;
-        self.is_settled = is_settled;
+        let Self { nodes: reports, sent_at, is_settled, listing, published, mut findings, .. } =
+            std::mem::replace(self, new);
+        (self.sent_at, self.is_settled) = (sent_at, is_settled);
+        (self.listing, self.published) = (listing, published);
+
+        // The findings know the nodes by their places in the file.
+        let has_same_nodes =
+            old.nodes.iter().map(|n| &n.name).eq(host.config().nodes.iter().map(|n| &n.name));
+        let is_compared = |id: &GroupId| {
+            host.groups().get(id).is_some_and(|group| offers::has_offer(host, group))
+        };
+        findings.retain(|id, _| has_same_nodes && is_compared(id));
+        self.findings = findings;
 
         // A move that follows must know where the proxies run, and who is ready.
         let kept: BTreeSet<_> =
@@ -242,7 +263,9 @@ impl PeerHealth {
         self.sent_at = now;
         self.send_at = now.next_multiple(INTERVAL);
         self.has_news = true;
-        Some(own::entries(host, gate, now))
+        Some(
+            [self.announce_offers(host)].into_iter().chain(own::entries(host, gate, now)).collect(),
+        )
     }
 
     /// The part of that report which a witness needs for its status.
@@ -257,9 +280,10 @@ impl PeerHealth {
         now: Instant,
         from: VoterIx,
         message: &Message,
+        out: &mut Vec<Action>,
     ) {
-        let Some(node) = self.nodes.get_mut(from.index()) else { return };
         for entry in &message.entries {
+            let Some(node) = self.nodes.get_mut(from.index()) else { return };
             if let Payload::ProxyHealth(proxy) = entry.payload {
                 self.has_news = true;
                 if self.groups.contains(&proxy.group) {
@@ -270,6 +294,8 @@ impl PeerHealth {
                 if self.checks.contains_key(&result.check) || self.facts.contains(&result.check) {
                     node.results.insert(result.check, (now, result));
                 }
+            } else if let Payload::Offer(offer) = entry.payload {
+                self.receive_offer(now, from, offer, out);
             } else if let Payload::AdvertSource(ip) = entry.payload {
                 presence::record_source(host, from, ip);
             }
@@ -283,13 +309,7 @@ impl PeerHealth {
 }
 
 fn facts_of_readiness(config: &Config) -> Vec<Fact<'_>> {
-    let mut facts: Vec<_> =
-        config.groups.iter().map(|group| Fact::Ready { group: &group.name }).collect();
-    for check in config.checks.iter().filter(|check| matches!(check.what, Probe::Haproxy { .. })) {
-        let parts = 0..BackendId::MAX_PARTS;
-        facts.extend(parts.map(|part| Fact::WorkingBackends { check: &check.name, part }));
-    }
-    facts
+    config.groups.iter().map(|group| Fact::Ready { group: &group.name }).collect()
 }
 
 /// The other nodes whose last report still holds. A lease notices a loss before the report expires.

@@ -9,7 +9,7 @@ use vipd_data::status::answer::Answer;
 use vipd_formats::config::Effect;
 use vipd_formats::types::{Instant, Named as _};
 use vipd_formats::wire::peer::decisions::Text;
-use vipd_formats::wire::peer::fact::{BackendId, Fact};
+use vipd_formats::wire::peer::fact::Fact;
 use vipd_formats::wire::peer::health::{CheckHealth, ProxyHealth};
 use vipd_formats::wire::peer::{Payload, name_hash};
 
@@ -18,6 +18,7 @@ use crate::controllers::lease::obstacle::own_obstacle;
 use crate::group::{Group, why};
 use crate::host::Host;
 use crate::parts::health::check::CheckState;
+use crate::parts::health::servers::Shortage;
 
 /// The maximum number of entries of each kind in a message. Those that fail come first.
 const MAX_ENTRIES: usize = 24;
@@ -50,7 +51,12 @@ pub(super) fn entries(host: &Host, gate: &GateState, now: Instant) -> Vec<Payloa
     let mut standings: Vec<_> = groups().map(|group| (group, group.standing())).collect();
     standings.sort_by_key(|(_, standing)| Reverse(*standing));
     for (group, standing) in standings.into_iter().take(MAX_ENTRIES) {
-        let last_change = group.health.checks().iter().map(|check| check.sign_since).max();
+        let last_change = group
+            .health
+            .checks()
+            .iter()
+            .map(|check| check.sign_since.max(check.servers.since))
+            .max();
         let age = now.since(last_change.unwrap_or(now));
         let fact = Fact::Standing { group: &group.config.name };
         all.push(fact.entry(Some(!standing.is_unfit()), age, standing.word()));
@@ -61,7 +67,6 @@ pub(super) fn entries(host: &Host, gate: &GateState, now: Instant) -> Vec<Payloa
     let checks: BTreeMap<_, _> = views.map(|k| ((k.verdict == Some(true), &k.name), k)).collect();
     all.extend(checks.values().take(MAX_ENTRIES).map(|check| check_entry(now, check)));
     all.extend(checks.values().flat_map(|check| sign_entries(now, check)).take(MAX_ENTRIES));
-    all.extend(checks.values().flat_map(|check| backend_entries(check)).take(MAX_ENTRIES));
 
     let new = checks.values().filter(|check| host.new_checks.contains(&check.name));
     let entry = |check: &str| Fact::NewCheck { check }.entry(Some(false), Duration::ZERO, "");
@@ -71,8 +76,8 @@ pub(super) fn entries(host: &Host, gate: &GateState, now: Instant) -> Vec<Payloa
     all
 }
 
-/// Whether this node could take over each group. If not all fit, a yes is left out first, and of those the
-/// oldest: the others keep an earlier answer until it expires.
+/// Whether this node could take over each group. A missing answer is a yes, so with many groups the oldest of
+/// those are left out. The others keep an earlier answer until it expires.
 pub(super) fn answers(host: &Host, now: Instant) -> Vec<Payload> {
     let groups = host.groups().values();
     let mut groups: Vec<_> =
@@ -89,18 +94,8 @@ pub(super) fn answers(host: &Host, now: Instant) -> Vec<Payload> {
             &text,
         )
     };
-    groups.into_iter().take(MAX_ENTRIES).map(entry).collect()
-}
-
-fn backend_entries(state: &CheckState) -> Vec<Payload> {
-    if !state.counts_servers() {
-        return Vec::new();
-    }
-
-    let entry = |(part, text): (usize, &String)| {
-        Fact::WorkingBackends { check: &state.name, part }.entry(Some(true), Duration::ZERO, text)
-    };
-    BackendId::write(&state.working_backends).iter().enumerate().map(entry).collect()
+    let unready = groups.partition_point(|group| *group.readiness.answer() != Answer::Yes);
+    groups.into_iter().take(unready.max(MAX_ENTRIES)).map(entry).collect()
 }
 
 fn proxy_health(now: Instant, group: &Group) -> Option<ProxyHealth> {
@@ -138,17 +133,9 @@ fn sign_entries(now: Instant, state: &CheckState) -> Vec<Payload> {
         return Vec::new();
     }
 
-    let lost_for = now.since(state.lost_backends_since);
-    let lost = state.known_lost_backends();
-    let cause = if state.sign == Some(Sign::ServersTakenOut) { Fact::TAKEN_OUT } else { "" };
-    vec![
-        Fact::Servers { check }.entry(state.has_server(), age, cause),
-        Fact::LostBackends { check }.entry(
-            lost.map(<[_]>::is_empty),
-            lost_for,
-            &lost.unwrap_or_default().join(" "),
-        ),
-    ]
+    let servers = &state.servers;
+    let cause = if servers.shortage() == Some(Shortage::TakenOut) { Fact::TAKEN_OUT } else { "" };
+    vec![Fact::Servers { check }.entry(servers.has_any, now.since(servers.since), cause)]
 }
 
 /// Why this node cannot serve a group, and since when. An operator's decision is no trouble, and

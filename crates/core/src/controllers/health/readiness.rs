@@ -1,14 +1,13 @@
 //! Collects the evidence for [the readiness](crate::parts::health::readiness) of this host, and knows the answers
 //! of the other nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use vipd_data::event::range::EVERY_GROUP;
 use vipd_data::status::answer::{Answer, Requirement};
-use vipd_formats::config::Effect;
 use vipd_formats::types::{GroupId, Instant, VoterIx};
-use vipd_formats::wire::peer::fact::{BackendId, Fact};
+use vipd_formats::wire::peer::fact::Fact;
 
 use crate::group::Group;
 use crate::host::Host;
@@ -27,7 +26,7 @@ struct Comparison {
     holder: Option<VoterIx>,
     /// `None` between two holders, when there is nothing to compare with.
     contact: Option<Contact>,
-    lost_backends: Vec<String>,
+    by_offer: Answer,
     /// The best answer of another backup.
     rival: Option<Answer>,
 }
@@ -64,6 +63,16 @@ impl PeerHealth {
         (self.is_new_session(now, node) && !has_reported).then(|| (Answer::awaited(), now))
     }
 
+    /// What the offer of a backup says about its readiness.
+    pub(crate) fn answer_by_offer(&self, now: Instant, group: &Group, node: VoterIx) -> Answer {
+        let found = self.findings(group.id).and_then(|findings| findings.of_backup(node));
+        found.map_or(Answer::Yes, |found| found.answer(now))
+    }
+
+    pub(super) fn is_review_due(&self, now: Instant, has_news: bool) -> bool {
+        has_news || self.changed || now >= self.reviewed_at + REVIEW_INTERVAL
+    }
+
     /// Gives each group its answer, if that is due. Returns whether a group may rank or ask differently.
     pub(crate) fn review_readiness(
         &mut self,
@@ -71,7 +80,7 @@ impl PeerHealth {
         now: Instant,
         has_news: bool,
     ) -> bool {
-        if !has_news && !self.changed && now < self.reviewed_at + REVIEW_INTERVAL {
+        if !self.is_review_due(now, has_news) {
             return false;
         }
         self.reviewed_at = now;
@@ -120,16 +129,13 @@ impl PeerHealth {
             (None, _) => Some(Contact::Missing),
         };
 
-        // A holder compares itself with all others, so that it has an answer as soon as it is a backup.
-        let is_model = |node: &VoterIx| holder == Some(host.me()) || holder == Some(*node);
-        let models: Vec<_> = present(host, now).filter(is_model).collect();
-        let lost_backends = self.lost_backends(now, group, &models);
+        let by_offer = self.answer_by_offer(now, group, host.me());
 
         let backups = present(host, now).filter(|node| holder != Some(*node));
         let answers = backups.filter_map(|node| self.answer_of_backup(host, now, group, node));
         let rival =
             answers.reduce(|best, next| if best.is_worse_than(&next) { next } else { best });
-        Comparison { holder, contact, lost_backends, rival }
+        Comparison { holder, contact, by_offer, rival }
     }
 
     fn contact(&self, host: &Host, now: Instant, group: &Group, node: VoterIx) -> Contact {
@@ -148,26 +154,6 @@ impl PeerHealth {
         } else {
             Contact::Established
         }
-    }
-
-    /// The backends that have no server on this host, and a checked one up on one of these nodes.
-    fn lost_backends(&self, now: Instant, group: &Group, nodes: &[VoterIx]) -> Vec<String> {
-        let mut lost = BTreeSet::new();
-        for state in group.health.checks() {
-            let own = state.known_lost_backends().unwrap_or_default();
-            if state.effect == Effect::Warn || own.is_empty() {
-                continue;
-            }
-
-            let mut working = BTreeSet::new();
-            for part in 0..BackendId::MAX_PARTS {
-                let fact = Fact::WorkingBackends { check: &state.name, part };
-                let reports = nodes.iter().filter_map(|node| self.fact(now, *node, fact));
-                working.extend(reports.flat_map(|report| BackendId::read(report.text)));
-            }
-            lost.extend(own.iter().filter(|name| working.contains(&BackendId::of(name))));
-        }
-        lost.into_iter().cloned().collect()
     }
 
     /// The answer of another node. A missing one is yes, unless it reports trouble.
@@ -201,16 +187,16 @@ fn assess(now: Instant, group: &mut Group, comparison: &Comparison) -> Answer {
         group.readiness.holder = comparison.holder;
     }
 
-    let lost_backends: Vec<_> = comparison.lost_backends.iter().map(String::as_str).collect();
     let evidence = Evidence {
         contact,
         standing: group.standing(),
         has_flaw: group.fitness.has_flaw,
         lacks_proxy: group.lacks_proxy(),
         is_proxy_on_trial: group.proxy.as_ref().is_some_and(ProxySupervisor::runs_on_trial),
+        keeps_failing: group.fitness.streak.last_recovery(now).is_some(),
         health: &group.health,
         limits: &group.fitness.client_limits,
-        lost_backends: &lost_backends,
+        by_offer: &comparison.by_offer,
     };
     group.readiness.assess(now, evidence)
 }

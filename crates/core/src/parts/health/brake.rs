@@ -7,13 +7,13 @@
 use std::time::Duration;
 
 use vipd_data::event::check::CheckResult;
-use vipd_data::progress::Sign;
 use vipd_formats::backoff::Backoff;
 use vipd_formats::config::{Effect, Probe, Subject};
 use vipd_formats::types::{Instant, VoterIx, Voters};
 use vipd_formats::wire::peer::intent::{CheckSet, Turn};
 
 use super::check::{CheckState, Health};
+use super::servers::Shortage;
 
 /// An overload that fails a check moves the address this often.
 const LONGEST_PAUSE: Duration = Duration::from_mins(1);
@@ -117,8 +117,9 @@ impl Brake {
 
     /// A check that fails without the clients shows a fault of this host, and is no part of its turn.
     pub(crate) fn record_run(&mut self, health: &Health, result: &CheckResult) {
+        let shortage = health.get(&result.name).and_then(|check| check.servers.shortage());
         if let Memory::Left { turn, since, .. } = &mut self.memory
-            && (result.passed == Some(false) || result.sign == Some(Sign::NoServerUp))
+            && (result.passed == Some(false) || shortage == Some(Shortage::Lost))
             && result.began >= *since
         {
             turn.checks =
@@ -181,7 +182,7 @@ impl Health {
 
     /// The failing checks that clients can cause, with their places.
     fn failing_under_load(&self) -> impl Iterator<Item = (usize, &CheckState)> {
-        let fails = |check: &CheckState| check.fails() || check.lacks_servers;
+        let fails = |check: &CheckState| check.fails() || check.servers.is_behind;
         self.with_places().filter(move |(_, check)| fails(check) && check.depends_on_load())
     }
 

@@ -8,15 +8,14 @@ use vipd_data::progress::Sign;
 use vipd_data::status::rank::Rank;
 use vipd_formats::config::{self, Effect, Subject};
 use vipd_formats::types::Instant;
-use vipd_formats::wire::peer::fact::BackendId;
+
+use crate::parts::offer::SERVERS_SPREAD;
 
 use super::proxy_checks::ProxyTie;
+use super::servers::Servers;
 
 /// Hosts notice the end of a shared failure at least this far apart.
 const MIN_RECOVERY_SPREAD: Duration = Duration::from_secs(1);
-/// The proxies notice a change of their servers up to this far apart. Each checks them by itself,
-/// usually every 3 s.
-pub(crate) const SERVERS_SPREAD: Duration = Duration::from_secs(5);
 /// How long peers need to report that a check fails there too. Only then is a proxy restarted
 /// because the check passes on another host.
 pub(super) const PEER_REPORT_TIME: Duration = Duration::from_millis(500);
@@ -41,18 +40,12 @@ pub(crate) struct CheckState {
     pub(crate) found: Box<str>,
     pub(crate) sign: Option<Sign>,
     pub(crate) sign_since: Instant,
-    pub(crate) lost_backends: Vec<String>,
-    pub(crate) lost_backends_since: Instant,
-    /// A reload of HAProxy does not clear these, or a backup would seem to lack nothing for a moment.
-    pub(crate) working_backends: Vec<BackendId>,
+    /// What HAProxy has, if the check asks it about all of its servers.
+    pub(crate) servers: Servers,
     /// When the last run began that has been reported as passed.
     pub(super) passed_at: Instant,
     /// The latest runs have got no answer.
     pub(super) is_silent: bool,
-    /// Since when the check has found a server up on another node.
-    pub(super) server_elsewhere_since: Option<Instant>,
-    /// See [`Health::lacks_servers_since`].
-    pub(super) lacks_servers: bool,
     /// It fails for a port that has gone from every host, and only warns. See [`Health::review_ports`].
     pub(crate) is_outdated: bool,
     /// What the check has to do with the proxy of the group.
@@ -86,21 +79,6 @@ impl CheckState {
         if self.sign != sign {
             self.sign = sign;
             self.sign_since = now;
-            self.lacks_servers = false;
-        }
-    }
-
-    fn set_backends(&mut self, now: Instant, result: &CheckResult) {
-        if self.lost_backends != result.lost_backends {
-            self.lost_backends.clone_from(&result.lost_backends);
-            self.lost_backends_since = now;
-        }
-
-        // Just after a reload, HAProxy knows nothing about its servers.
-        let is_informed = result.sign != Some(Sign::NotCheckedYet);
-        let cannot_run = result.verdict.is_none();
-        if is_informed && (result.passed == Some(true) || cannot_run) {
-            self.working_backends.clone_from(&result.working_backends);
         }
     }
 
@@ -204,13 +182,9 @@ fn unknown(now: Instant, check: &config::Check) -> CheckState {
         found: Box::default(),
         sign: None,
         sign_since: now,
-        lost_backends: Vec::new(),
-        lost_backends_since: now,
-        working_backends: Vec::new(),
+        servers: Servers::default(),
         passed_at: Instant::BOOT,
         is_silent: false,
-        server_elsewhere_since: None,
-        lacks_servers: false,
         is_outdated: false,
         tie: ProxyTie::default(),
         ran: false,
@@ -445,7 +419,7 @@ impl Health {
             check.is_silent = result.silent_since.is_some();
         }
         check.set_sign(now, result.sign);
-        check.set_backends(now, result);
+        check.servers.record(now, result);
         if result.passed == Some(true) {
             check.passed_at = result.began;
         }

@@ -10,7 +10,10 @@ const MAX_DOUBLINGS: u32 = 5;
 /// After this many pauses without a relapse the pause is back at its initial length.
 const PAUSES_UNTIL_FORGIVEN: u32 = 8;
 /// A failure that begins this soon after a recovery continues a streak.
-const STREAK_GAP: Duration = Duration::from_secs(30);
+const STREAK_GAP: Duration = Duration::from_mins(1);
+/// A streak is over once the host has worked for this long, and a little longer than before its last failure.
+const SHORTEST_CALM: Duration = Duration::from_secs(30);
+const CALM_MARGIN: Duration = Duration::from_secs(5);
 /// An operator may well restart a proxy twice.
 const SHORTEST_STREAK: u32 = 3;
 
@@ -19,19 +22,22 @@ const SHORTEST_STREAK: u32 = 3;
 pub(crate) struct Streak {
     failures: u32,
     recovered_at: Instant,
+    /// For how long the host had worked before the last failure.
+    gap: Duration,
 }
 
 impl Streak {
     /// Takes a failure that has ended.
     pub(crate) fn record(&mut self, failure: Range<Instant>) {
-        let earlier =
-            if failure.start < self.recovered_at + STREAK_GAP { self.failures } else { 0 };
-        *self = Self { failures: earlier.saturating_add(1), recovered_at: failure.end };
+        let gap = failure.start.since(self.recovered_at);
+        let earlier = if gap < STREAK_GAP { self.failures } else { 0 };
+        *self = Self { failures: earlier.saturating_add(1), recovered_at: failure.end, gap };
     }
 
     /// When the host last recovered, if it keeps failing.
     pub(crate) fn last_recovery(self, now: Instant) -> Option<Instant> {
-        let goes_on = self.failures >= SHORTEST_STREAK && now < self.recovered_at + STREAK_GAP;
+        let calm = SHORTEST_CALM.max(self.gap + CALM_MARGIN);
+        let goes_on = self.failures >= SHORTEST_STREAK && now < self.recovered_at + calm;
         goes_on.then_some(self.recovered_at)
     }
 }

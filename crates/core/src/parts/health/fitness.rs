@@ -67,8 +67,6 @@ pub(crate) struct ClientLimits {
     /// What is wrong with the ports of this host, short of a fault.
     pub(crate) flaw: Option<Standing>,
     pub(crate) ports: PortEvidence,
-    /// The holder's proxy listens on the watched port for the floating address, and this one's does not.
-    pub(crate) lacks_listener: bool,
     /// The floating address did not answer here, while the host's own one did. Only a holder can show that
     /// this is repaired.
     pub(crate) has_failed_address: bool,

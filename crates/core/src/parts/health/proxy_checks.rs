@@ -185,6 +185,7 @@ impl CheckState {
                 self.since = now;
                 self.found = Box::default();
                 self.set_sign(now, None);
+                self.servers.set(now, None);
                 (None, stopped_since.is_some())
             }
             ProxyPhase::Restarting if self.verdict == Some(true) || self.is_outdated => {

@@ -14,7 +14,9 @@ use vipd_data::status::Standing;
 use vipd_data::status::answer::{Answer, Requirement, Unmet};
 use vipd_formats::types::{Instant, VoterIx};
 
-use super::check::{CheckState, Health, SERVERS_SPREAD};
+use crate::parts::offer::SERVERS_SPREAD;
+
+use super::check::{CheckState, Health};
 use super::fitness::{ClientLimits, PortEvidence};
 
 /// For how long evidence is awaited that may never come, such as the result of a check that cannot run.
@@ -45,10 +47,12 @@ pub(crate) struct Evidence<'a> {
     pub(crate) lacks_proxy: bool,
     /// It has failed repeatedly, and has only just been started again.
     pub(crate) is_proxy_on_trial: bool,
+    /// Its service has failed several times in quick succession, and has only just recovered.
+    pub(crate) keeps_failing: bool,
     pub(crate) health: &'a Health,
     pub(crate) limits: &'a ClientLimits,
-    /// The backends that have no server here, and a checked one up on the holder.
-    pub(crate) lost_backends: &'a [&'a str],
+    /// What follows from comparing its offer with the holder's.
+    pub(crate) by_offer: &'a Answer,
 }
 
 /// Since when something has been so without a break.
@@ -78,8 +82,6 @@ pub(crate) struct Readiness {
     without_contact: Lasting,
     without_proxy: Lasting,
     without_servers: Lasting,
-    without_backends: Lasting,
-    without_listener: Lasting,
     awaits_ports: Lasting,
     /// When the proxy last came back, if this run of vipd has seen it away.
     proxy_started: Option<Instant>,
@@ -96,8 +98,6 @@ impl Readiness {
             without_contact: Lasting::default(),
             without_proxy: Lasting::default(),
             without_servers: Lasting::default(),
-            without_backends: Lasting::default(),
-            without_listener: Lasting::default(),
             awaits_ports: Lasting::default(),
             proxy_started: None,
         }
@@ -134,20 +134,15 @@ impl Readiness {
 
     /// The worst answer for any requirement, and of equals the first. Call this at least every few seconds.
     pub(crate) fn assess(&mut self, now: Instant, evidence: Evidence<'_>) -> Answer {
-        let answers = [
+        Answer::worst([
             self.of_proxy(now, evidence.lacks_proxy),
-            self.of_backends(now, evidence.lost_backends),
+            evidence.by_offer.clone(),
             self.of_ports(now, evidence.limits),
-            self.of_listener(now, evidence.limits.lacks_listener),
             of_health(evidence),
             self.of_servers(now, evidence.health),
             self.of_checks(now, evidence.health),
             self.of_contact(now, evidence.contact),
-        ];
-
-        let worse =
-            |worst: Answer, next: Answer| if next.is_worse_than(&worst) { next } else { worst };
-        answers.into_iter().fold(Answer::Yes, worse)
+        ])
     }
 
     fn of_contact(&mut self, now: Instant, contact: Contact) -> Answer {
@@ -211,18 +206,6 @@ impl Readiness {
         no_after(lacking_for, SERVERS_SPREAD, Requirement::Servers.unmet())
     }
 
-    /// A server that fails or returns for all hosts is noticed by their proxies some seconds apart.
-    fn of_backends(&mut self, now: Instant, lost: &[&str]) -> Answer {
-        let lost_for = self.without_backends.update(now, !lost.is_empty());
-        no_after(lost_for, SERVERS_SPREAD, Requirement::Backends.unmet_for(lost))
-    }
-
-    /// The sockets of the proxy are listed only every few seconds.
-    fn of_listener(&mut self, now: Instant, lacks_listener: bool) -> Answer {
-        let lacking_for = self.without_listener.update(now, lacks_listener);
-        no_after(lacking_for, EVIDENCE_TIME, Requirement::Listener.unmet())
-    }
-
     fn of_ports(&mut self, now: Instant, limits: &ClientLimits) -> Answer {
         let awaited_for = self.awaits_ports.update(now, limits.ports == PortEvidence::Awaited);
         let may_come = awaited_for.is_some_and(|time| time < EVIDENCE_TIME);
@@ -243,6 +226,8 @@ fn of_health(evidence: Evidence<'_>) -> Answer {
         Answer::No(Requirement::Health.unmet())
     } else if evidence.limits.has_failed_address {
         Answer::No(Requirement::Address.unmet())
+    } else if evidence.keeps_failing {
+        Answer::No(Requirement::Stability.unmet())
     } else if evidence.is_proxy_on_trial {
         Answer::NotYetKnown(Requirement::Stability.unmet())
     } else {

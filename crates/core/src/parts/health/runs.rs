@@ -9,7 +9,7 @@ use vipd_data::progress::{Clues, Grace, Sign};
 use vipd_formats::config::{self, SHORTEST_HANG};
 use vipd_formats::types::Instant;
 
-use super::check::SERVERS_SPREAD;
+use crate::parts::offer::SERVERS_SPREAD;
 
 /// If a run ends this long after its time limit, this host has paused.
 const OVERRUN: Duration = Duration::from_millis(100);
@@ -136,8 +136,7 @@ impl CheckRuns {
             found,
             silent_since: self.debounce.silent_since().into_iter().chain(hung_since).min(),
             sign: clues.sign,
-            lost_backends: clues.lost_backends,
-            working_backends: clues.working_backends,
+            backends: clues.backends,
         })
     }
 

@@ -10,9 +10,6 @@ use vipd_formats::types::Instant;
 use super::check::{CheckState, Health, PEER_REPORT_TIME};
 use super::standing::judge_check;
 
-/// For how long a host must have had no server while another one had some. When the servers change
-/// their roles, the proxies notice that some seconds apart.
-const SERVERS_COMPARED_FOR: Duration = Duration::from_secs(10);
 /// A backup takes a port for gone this much later than the holder. Otherwise it would be the better host
 /// for a moment when both give the port up.
 const BACKUP_PORT_DELAY: Duration = Duration::from_secs(3);
@@ -37,23 +34,6 @@ impl CheckState {
         matches!(self.probe(), Probe::Progress(what) if what.port.is_some())
     }
 
-    /// Whether the check asks HAProxy about all of its servers.
-    pub(crate) fn counts_servers(&self) -> bool {
-        matches!(self.probe(), Probe::Haproxy { backend: None, .. })
-    }
-
-    /// Whether HAProxy has a server up. Unchecked ones do not count: other hosts compare this with
-    /// their own.
-    pub(crate) fn has_server(&self) -> Option<bool> {
-        let sign = self.sign?;
-        (sign == Sign::ServerUp || sign.lacks_servers()).then_some(sign == Sign::ServerUp)
-    }
-
-    pub(crate) fn known_lost_backends(&self) -> Option<&[String]> {
-        let is_known = self.has_server().is_some() || self.sign == Some(Sign::OnlyUnchecked);
-        is_known.then_some(&self.lost_backends)
-    }
-
     pub(super) fn disqualifies(&self) -> bool {
         matches!(self.effect, Effect::Disqualify | Effect::Require)
     }
@@ -69,12 +49,6 @@ impl CheckState {
 
         let is_gone = has_default_meaning && lacks_port && !self.passes_elsewhere;
         is_gone.then_some(self.passed_elsewhere_at + BACKUP_PORT_DELAY)
-    }
-
-    /// Since when another host has had a server up, and this one has had none.
-    fn behind_since(&self) -> Option<Instant> {
-        let since = self.sign_since.max(self.server_elsewhere_since?);
-        (self.has_server() == Some(false) && self.disqualifies()).then_some(since)
     }
 }
 
@@ -115,37 +89,6 @@ impl Health {
 
         let mut hung = self.checks.iter().filter(|check| judge_check(check) == Standing::Hung);
         hung.find(|check| check.config.restart_proxy.is_none() && check.tie.may_kill_hung())
-    }
-
-    /// Takes since when each check has found a server up on another host, and compares the hosts.
-    /// Returns whether this host's penalty may have changed.
-    pub(crate) fn compare_servers(
-        &mut self,
-        now: Instant,
-        is_holder: bool,
-        elsewhere: impl Fn(&str) -> Option<Instant>,
-    ) -> bool {
-        let mut has_changed = false;
-        for check in self.checks.iter_mut().filter(|check| check.counts_servers()) {
-            // HAProxy does not share an operator's order, so a backup would let clients onto those servers.
-            let is_intended = is_holder && check.sign == Some(Sign::ServersTakenOut);
-            check.server_elsewhere_since = elsewhere(&check.name).filter(|_| !is_intended);
-
-            let lacks = check.behind_since().is_some_and(|at| now >= at + SERVERS_COMPARED_FOR);
-            has_changed |= lacks != check.lacks_servers;
-            check.lacks_servers = lacks;
-        }
-        has_changed
-    }
-
-    /// Since when this host has had no server, if it is unfit because only other hosts reach one.
-    pub(crate) fn lacks_servers_since(&self) -> Option<Instant> {
-        self.checks.iter().filter(|check| check.lacks_servers).map(|check| check.sign_since).min()
-    }
-
-    /// Whether it will be, if nothing changes.
-    pub(super) fn may_lack_servers(&self) -> bool {
-        self.checks.iter().any(|check| check.behind_since().is_some())
     }
 
     pub(crate) fn waits_for_database(&self) -> bool {

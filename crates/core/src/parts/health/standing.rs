@@ -50,7 +50,7 @@ pub(crate) fn judge(facts: Facts<'_>) -> Standing {
 pub(super) fn judge_check(check: &CheckState) -> Standing {
     match check.sign {
         Some(Sign::Hung) if check.makes_unfit() => Standing::Hung,
-        _ if check.lacks_servers => Standing::NoServer,
+        _ if check.servers.is_behind => Standing::NoServer,
         _ if check.makes_unfit() => Standing::CheckFailing,
         Some(Sign::Stalled) => Standing::Stalled,
         Some(Sign::Full) => Standing::Full,

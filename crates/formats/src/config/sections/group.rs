@@ -119,6 +119,10 @@ table! {
         /// Whether the backups try to reach the addresses once a second, as a client would. A
         /// holder that stops answering them hands the addresses over.
         client_probe: Field<bool> = key("client-probe", Bool).default("true").example("false");
+        /// Ports, backends of HAProxy and sites of nginx that the hosts do not compare, and of whose
+        /// loss they do not warn, such as those that are meant for one host.
+        not_compared: List<String> = key("not-compared", list(&Text(&WORD), 1, 256))
+            .otherwise("all are compared").example(r#"["8404", "dashboard", "test.example.com"]"#);
         /// When neighbours are told which host has the addresses.
         announce: Option<AnnounceKeys> = key("announce", Kind::Table(&ANNOUNCE))
             .otherwise("the defaults below").example(r#"{ refresh = "never" }"#);
@@ -294,6 +298,7 @@ impl GroupKeys {
             recovery_delay: self.recovery_delay.get(),
             restore_limit: self.restore_limit.value(),
             client_probe: self.client_probe.value() && !is_routed,
+            not_compared: self.not_compared.values(),
             proxy: self.proxy.as_mut().map(ProxyKeys::build),
             routes: self.routes.iter().map(RouteKeys::build).collect::<Option<_>>()?,
             rules: self.rules.iter().flat_map(|rule| rule.build(&families)).collect(),
@@ -436,6 +441,8 @@ pub struct Group {
     pub restore_limit: u32,
     /// Whether the backups ask for the addresses as a client does.
     pub client_probe: bool,
+    /// The ports, backends and sites that are exempt from all comparisons.
+    pub not_compared: Vec<String>,
     /// The local proxy.
     pub proxy: Option<Proxy>,
     /// Routes that exist while this host holds the addresses.
@@ -451,6 +458,11 @@ pub struct Group {
 }
 
 impl Group {
+    /// Whether `not-compared` leaves this port, backend or site to be compared.
+    pub fn compares(&self, name: &str) -> bool {
+        !self.not_compared.iter().any(|exempt| exempt == name)
+    }
+
     /// Whether a cloud or BGP leads clients to the holder. Such a group is no virtual router.
     pub fn is_routed(&self) -> bool {
         self.attach.is_some() || self.bgp

@@ -100,6 +100,16 @@ pub struct Proxy {
     pub failure_expiry: Duration,
 }
 
+impl Proxy {
+    /// Its unit, or its program.
+    pub fn name(&self) -> &str {
+        match &self.what {
+            ProxyKind::Unit(unit) => unit,
+            ProxyKind::Command { argv, .. } => argv.first().map_or("", String::as_str),
+        }
+    }
+}
+
 /// How the proxy is run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProxyKind {

@@ -38,6 +38,7 @@
 //! 32 drain          see `drain`
 //! 33 intent         see `intent`
 //! 34 notice         see `notice`
+//! 35 offer          see `offer`
 //! 14 stopped, 19 drill, 21 lend, 22 borrowed, 26 restarting, 29 long restarts   nothing
 //! ```
 //!
@@ -58,7 +59,7 @@ use std::time::Duration;
 use super::power::{PowerGoal, Wanted};
 use super::{
     Addresses, Denial, Entry, Head, Message, Payload, Report, Unresolved, client_probe, decisions,
-    drain, health, intent, moved, notice, pair,
+    drain, health, intent, moved, notice, offer, pair,
 };
 use crate::types::{Digest, GateId, Instant, ListId, Priority, VoterIx, Voters};
 
@@ -104,6 +105,7 @@ const PAIR: u8 = 31;
 const DRAIN: u8 = 32;
 const INTENT: u8 = 33;
 const NOTICE: u8 = 34;
+const OFFER: u8 = 35;
 
 /// This bit of the kind says that the request id is that of the entry before.
 const SAME_REQUEST: u8 = 0x80;
@@ -295,6 +297,7 @@ fn put_payload(payload: &Payload, last: &mut Option<RequestId>, out: &mut Vec<u8
         Payload::Drain(entry) => put_drain(&entry, out),
         Payload::Intent(intent) => put_intent(&intent, out),
         Payload::Notice(entry) => put_notice(&entry, out),
+        Payload::Offer(entry) => put_offer(&entry, out),
         Payload::ListQuery => out.push(LIST_QUERY),
         Payload::Addresses(some) => put_addresses(&some, out),
         Payload::Unresolved(unresolved) => {
@@ -360,6 +363,11 @@ fn put_intent(entry: &intent::Intent, out: &mut Vec<u8>) {
 fn put_notice(entry: &notice::NoticeEntry, out: &mut Vec<u8>) {
     out.push(NOTICE);
     notice::put(entry, out);
+}
+
+fn put_offer(entry: &offer::OfferEntry, out: &mut Vec<u8>) {
+    out.push(OFFER);
+    offer::put(entry, out);
 }
 
 fn put_pair(entry: &pair::PairEntry, out: &mut Vec<u8>) {
@@ -490,6 +498,11 @@ impl<'a> Input<'a> {
     /// How many bytes are left.
     pub(super) fn left(&self) -> usize {
         self.0.len()
+    }
+
+    /// Takes all of them.
+    pub(super) fn rest(&mut self) -> &'a [u8] {
+        std::mem::take(&mut self.0)
     }
 }
 
@@ -637,6 +650,7 @@ impl Input<'_> {
             DRAIN => Payload::Drain(drain::take(self)?),
             INTENT => Payload::Intent(intent::take(self)?),
             NOTICE => Payload::Notice(notice::take(self)?),
+            OFFER => Payload::Offer(offer::take(self)?),
             _ => return Err(Malformed::Kind(kind)),
         };
         Ok(Entry { list, payload })

@@ -7,12 +7,10 @@
 use std::fmt;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use crate::types::Family;
 
 use super::decisions::Text;
-use super::health::{CheckHealth, LONGEST_HEALTH_TEXT};
+use super::health::CheckHealth;
 use super::{Payload, name_hash};
 
 /// What an entry says about its sender. Each field is a name from the file.
@@ -32,10 +30,6 @@ pub enum Fact<'a> {
     Full { check: &'a str },
     /// Whether the check finds a server of HAProxy up. The text may be [`Fact::TAKEN_OUT`].
     Servers { check: &'a str },
-    /// The text has the backends without a server, separated by spaces.
-    LostBackends { check: &'a str },
-    /// The text has one part of the backends with a checked server up: see [`BackendId`].
-    WorkingBackends { check: &'a str, part: usize },
     /// Whether it could take the group over now; no verdict if that is not known yet. The text has the
     /// name of the requirement that is not met, and the names of what it concerns.
     Ready { group: &'a str },
@@ -85,7 +79,7 @@ pub enum Fact<'a> {
 }
 
 impl Fact<'_> {
-    /// An operator has taken out the last servers that were up.
+    /// An operator has taken out some of those that are not up.
     pub const TAKEN_OUT: &'static str = "taken-out";
 
     /// The number under which it travels.
@@ -114,8 +108,6 @@ impl fmt::Display for Fact<'_> {
             Self::Conflict { group } => write!(f, "conflict {group}"),
             Self::Full { check } => write!(f, "full {check}"),
             Self::Servers { check } => write!(f, "servers {check}"),
-            Self::LostBackends { check } => write!(f, "backends {check}"),
-            Self::WorkingBackends { check, part } => write!(f, "working {check} {part}"),
             Self::Ready { group } => write!(f, "ready {group}"),
             Self::TakesClients { check } => write!(f, "takes clients {check}"),
             Self::NewCheck { check } => write!(f, "new check {check}"),
@@ -140,66 +132,9 @@ impl fmt::Display for Fact<'_> {
     }
 }
 
-/// A short hash of the name of one of HAProxy's backends, so that many fit into one entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct BackendId(u32);
-
-impl BackendId {
-    /// Into how many entries a list may be divided. Further backends are left out.
-    pub const MAX_PARTS: usize = 16;
-    /// Each is written with so many hexadecimal digits, without a separator.
-    const DIGITS: usize = 6;
-
-    /// The hash of this name.
-    pub fn of(name: &str) -> Self {
-        let [.., a, b, c] = name_hash(name).to_be_bytes();
-        Self(u32::from_be_bytes([0, a, b, c]))
-    }
-
-    /// The texts of the entries for a list. An empty list has one, too.
-    pub fn write(all: &[Self]) -> Vec<String> {
-        let mut parts = Vec::new();
-        for part in all.chunks(LONGEST_HEALTH_TEXT / Self::DIGITS).take(Self::MAX_PARTS) {
-            let digits = part.iter().map(|id| format!("{:01$x}", id.0, Self::DIGITS));
-            parts.push(digits.collect::<Vec<_>>().concat());
-        }
-
-        if parts.is_empty() {
-            parts.push(String::new());
-        }
-        parts
-    }
-
-    /// The backends in the text of one entry. What is not a hash is skipped.
-    pub fn read(text: &str) -> impl Iterator<Item = Self> {
-        text.as_bytes().chunks_exact(Self::DIGITS).filter_map(|digits| {
-            u32::from_str_radix(str::from_utf8(digits).ok()?, 16).ok().map(Self)
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
-
-    proptest! {
-        #[test]
-        fn a_list_of_backends_survives_its_entries(count in 0_usize..300) {
-            let all: Vec<_> = (0..count).map(|n| BackendId::of(&format!("site{n}"))).collect();
-
-            let sent: Vec<Text<LONGEST_HEALTH_TEXT>> =
-                BackendId::write(&all).iter().map(|part| Text::new(part)).collect();
-            let read: Vec<_> = sent.iter().flat_map(|text| BackendId::read(text.as_str())).collect();
-            prop_assert_eq!(&read[..], &all[..count.min(256)]);
-        }
-
-        #[test]
-        fn any_text_can_be_read_as_backends(text in "\\PC{0,100}") {
-            prop_assert!(BackendId::read(&text).count() <= text.len() / BackendId::DIGITS);
-        }
-    }
 
     #[test]
     fn the_facts_keep_their_numbers() {

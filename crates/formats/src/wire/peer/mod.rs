@@ -9,6 +9,7 @@
 //! * [`decisions`]: decisions of operators.
 //! * [`health`]: the state of proxies and checks on a node.
 //! * [`fact`]: the names of all else that a node says about itself.
+//! * [`offer`]: the ports, sites and backends of a node.
 //! * [`client_probe`]: what a node sees on the networks of the clients.
 //! * [`moved`]: why a group moved.
 //! * [`pair`]: the state of a group without a lease.
@@ -37,6 +38,7 @@ pub mod moved;
 mod names;
 pub mod notice;
 mod numbers;
+pub mod offer;
 pub mod pair;
 pub mod power;
 pub mod quorum;
@@ -251,6 +253,8 @@ pub enum Payload {
     Intent(intent::Intent),
     /// Something that the receiver only shows or reports to people.
     Notice(notice::NoticeEntry),
+    /// About what a node offers. About no group.
+    Offer(offer::OfferEntry),
 }
 
 /// Some of the addresses of a list. A voter that has received all of them knows the list, because

@@ -75,6 +75,7 @@ impl Message {
                 | Payload::Drain(_)
                 | Payload::Intent(_)
                 | Payload::Notice(_)
+                | Payload::Offer(_)
                 | Payload::FencingTurn { .. } => {}
             }
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use vipd_data::progress::{Clues, Grace, Sign};
 use vipd_sim::service::Process;
+use vipd_sim::service::backends;
 
 use super::care::{PROGRESS, SOCKET, clusters};
 use super::events::Happening;
@@ -35,7 +36,15 @@ impl Story {
             Finds::AWait => (true, sign(Sign::Waiting)),
             Finds::NoDatabase => (false, Clues { grace: Some(Grace::Servers), ..Clues::default() }),
             Finds::Lost(name) => {
-                (true, Clues { lost_backends: vec![name.to_owned()], ..sign(Sign::ServerUp) })
+                let working: Vec<_> =
+                    ["app", "shop"].into_iter().filter(|other| *other != name).collect();
+                (
+                    true,
+                    Clues {
+                        backends: Some(backends(&working, &["staging", name])),
+                        ..Clues::default()
+                    },
+                )
             }
         };
         for host in hosts {

@@ -16,6 +16,7 @@ mod incidents;
 mod monitors;
 mod mutants;
 mod news;
+mod offers;
 mod planned;
 mod readiness;
 mod receiver;

@@ -7,11 +7,11 @@ use vipd_data::event::decisions::{About, Topic};
 use vipd_data::event::{Event, ProbeEvent};
 use vipd_data::progress::{Clues, Sign};
 use vipd_data::status::Ready;
-use vipd_formats::wire::peer::fact::BackendId;
 use vipd_operations::requests::moving::check_move;
 use vipd_operations::verdict::State;
 use vipd_sim::client_network::Drops;
 use vipd_sim::order;
+use vipd_sim::service::backends;
 
 use super::care::{PROGRESS, SOCKET, clusters, clusters_with};
 use super::events::{Cut, Happening};
@@ -38,13 +38,13 @@ const JUDGED_HERE: &[Rule] = &[
 
 impl Story {
     /// Lets time pass with the monitors.
-    fn pass(&mut self, time: Duration) {
+    pub(super) fn pass(&mut self, time: Duration) {
         self.waived = JUDGED_HERE;
         self.run(time).unwrap();
     }
 
     /// The readiness of a backup, as the holder shows it.
-    fn readiness(&self, backup: usize) -> Ready {
+    pub(super) fn readiness(&self, backup: usize) -> Ready {
         let name = self.world.name(backup);
         let backups = self.verdict(self.used()).backups;
         backups.into_iter().find(|found| found.host == name).unwrap().readiness.ready
@@ -52,7 +52,7 @@ impl Story {
 
     /// No host counts a backup as ready for this long, and the address stays.
     #[track_caller]
-    fn never_ready(&mut self, backup: usize, time: Duration) {
+    pub(super) fn never_ready(&mut self, backup: usize, time: Duration) {
         let (end, holder, name) = (self.world.now + time, self.used(), self.world.name(backup));
         while self.world.now < end {
             self.pass(100 * MS);
@@ -67,7 +67,7 @@ impl Story {
     }
 
     #[track_caller]
-    fn assert_safe(&self) {
+    pub(super) fn assert_safe(&self) {
         for host in 0..3 {
             if self.runs(host) {
                 let group = self.verdict(host);
@@ -85,13 +85,8 @@ impl Story {
     }
 
     /// What the HAProxy of a host finds.
-    fn has_backends(&mut self, host: usize, sign: Sign, working: &[&str], lost: &[&str]) {
-        let clues = Clues {
-            sign: Some(sign),
-            working_backends: working.iter().map(|name| BackendId::of(name)).collect(),
-            lost_backends: lost.iter().map(|name| (*name).to_owned()).collect(),
-            ..Clues::default()
-        };
+    pub(super) fn has_backends(&mut self, host: usize, working: &[&str], lost: &[&str]) {
+        let clues = Clues { backends: Some(backends(working, lost)), ..Clues::default() };
         self.world.machine(host).clues.insert("proxy".to_owned(), (true, clues));
     }
 
@@ -111,7 +106,7 @@ impl Story {
         self.pass(30 * S);
     }
 
-    fn move_to(&mut self, host: usize) {
+    pub(super) fn move_to(&mut self, host: usize) {
         self.begin(Happening::MoveTo(host), S);
         self.pass(2 * S);
         assert_eq!(self.used(), host);
@@ -192,14 +187,15 @@ fn a_backup_whose_application_is_slow_to_start_preempts_only_afterwards() {
 fn a_reload_of_either_haproxy_does_not_let_a_backup_without_its_application_preempt() {
     for mut story in without_preferred_host("haproxy", SOCKET, 20 * S) {
         let set_usual = |story: &mut Story| {
-            story.nodes().for_each(|host| story.has_backends(host, Sign::ServerUp, &["shop"], &[]));
-            story.has_backends(1, Sign::OnlyUnchecked, &[], &["shop"]);
+            story.nodes().for_each(|host| story.has_backends(host, &["shop", "side"], &[]));
+            story.has_backends(1, &["side"], &["shop"]);
         };
         set_usual(&mut story);
         story.never_ready(1, 30 * S);
 
         for reloaded in [1, 0] {
-            story.has_backends(reloaded, Sign::NotCheckedYet, &[], &[]);
+            story.world.machine(reloaded).clues.get_mut("proxy").unwrap().1.sign =
+                Some(Sign::NotCheckedYet);
             story.never_ready(1, 3 * S);
             set_usual(&mut story);
             story.never_ready(1, 15 * S);
@@ -221,8 +217,8 @@ fn a_backend_that_does_not_work_on_the_holder_either_is_not_held_against_a_backu
     let only_warns = format!("{SOCKET}\neffect = 'warn'");
     for (check, on_holder) in [(SOCKET, &["shop"][..]), (&only_warns, &["shop", "blog"])] {
         for mut story in clusters("haproxy", check) {
-            story.has_backends(0, Sign::ServerUp, on_holder, &[]);
-            story.has_backends(1, Sign::ServerUp, &["shop"], &["blog"]);
+            story.has_backends(0, on_holder, &[]);
+            story.has_backends(1, &["shop"], &["blog"]);
             story.stays(30 * S);
             assert_eq!(story.readiness(1), Ready::Yes);
         }
@@ -233,8 +229,8 @@ fn a_backend_that_does_not_work_on_the_holder_either_is_not_held_against_a_backu
 fn a_backup_that_is_not_ready_is_chosen_last_but_takes_over_as_soon_as_a_ready_one() {
     let outages = [&["shop"][..], &[]].map(|lost| {
         clusters("haproxy", SOCKET).map(|mut story| {
-            story.nodes().for_each(|host| story.has_backends(host, Sign::ServerUp, &["shop"], &[]));
-            story.has_backends(1, Sign::ServerUp, &[], lost);
+            story.nodes().for_each(|host| story.has_backends(host, &["shop", "side"], &[]));
+            story.has_backends(1, &["shop", "side"], lost);
             story.pass(20 * S);
 
             let began = story.world.now;
@@ -285,8 +281,9 @@ fn a_backup_that_listens_only_on_its_own_address_is_not_ready_unless_a_hook_may_
     for (checks, ready) in [(PROGRESS, Ready::No), (&with_hook, Ready::Yes)] {
         for mut story in clusters("nginx", checks) {
             story.pass(5 * S);
-            let ports = [("lb".to_owned(), Vec::new())].into();
-            story.world.step(1, Event::ClientProbe(ProbeEvent::ProxyPorts(ports)));
+            story
+                .nodes()
+                .for_each(|host| story.lists(host, if host == 1 { &[] } else { &[80] }, &[]));
             story.pass(12 * S);
             assert_eq!(story.readiness(1), ready);
         }
@@ -430,9 +427,9 @@ fn a_backup_that_hears_only_adverts_replaces_a_holder_with_a_lower_score() {
 #[test]
 fn a_backup_that_lacks_a_side_backend_replaces_a_holder_with_a_lower_score() {
     for mut story in clusters("haproxy", &format!("{SOCKET}{SCORE}")) {
-        story.has_backends(0, Sign::ServerUp, &["app", "side"], &[]);
+        story.has_backends(0, &["app", "side"], &[]);
         for backup in story.nodes().skip(1) {
-            story.has_backends(backup, Sign::ServerUp, &["app"], &["side"]);
+            story.has_backends(backup, &["app"], &["side"]);
         }
         story.pass(30 * S);
         assert_eq!((story.used(), story.readiness(1)), (0, Ready::No));
@@ -447,10 +444,10 @@ fn a_backup_that_lacks_a_side_backend_replaces_a_holder_with_a_lower_score() {
 fn a_stopped_haproxy_has_lost_no_backend() {
     for mut story in clusters("haproxy", SOCKET) {
         story.apply_file(&story.file.replace(".service' }", ".service', run = 'active' }"));
-        story.has_backends(0, Sign::ServerUp, &["app"], &["side"]);
+        story.has_backends(0, &["app"], &["side"]);
         story.pass(30 * S);
 
-        story.has_backends(1, Sign::ServerUp, &["app", "side"], &[]);
+        story.has_backends(1, &["app", "side"], &[]);
         story.move_to(1);
         story.pass(60 * S);
         assert_eq!(story.readiness(0), Ready::Yes);

@@ -1,0 +1,103 @@
+//! When a host whose HAProxy has no server is unfit.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vipd_data::event::check::CheckResult;
+use vipd_formats::config::Probe;
+use vipd_formats::types::Instant;
+use vipd_formats::wire::offer::Backends;
+
+use crate::parts::offer;
+
+use super::check::{CheckState, Health};
+
+/// For how long a host must have had no server while another one had some. When the servers change
+/// their roles, the proxies notice that some seconds apart.
+const COMPARED_FOR: Duration = Duration::from_secs(10);
+
+/// What one check knows about the servers of HAProxy.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Servers {
+    /// See [`offer::Haproxy`] for these two.
+    pub(crate) backends: Option<Arc<Backends>>,
+    pub(crate) has_any: Option<bool>,
+    /// When `has_any` last changed.
+    pub(crate) since: Instant,
+    /// Since when another host could serve in place of this one.
+    relief_since: Option<Instant>,
+    /// This host is unfit, because only other hosts have a server.
+    pub(super) is_behind: bool,
+}
+
+impl Servers {
+    pub(super) fn record(&mut self, now: Instant, result: &CheckResult) {
+        let cannot_run = result.verdict.is_none();
+        if result.backends.is_some() || cannot_run {
+            self.backends.clone_from(&result.backends);
+        }
+        self.set(now, result.backends.as_deref().and_then(offer::has_server));
+    }
+
+    pub(super) fn set(&mut self, now: Instant, has_any: Option<bool>) {
+        if self.has_any != has_any {
+            self.has_any = has_any;
+            self.since = now;
+            self.is_behind = false;
+        }
+    }
+
+    /// `None` unless there is no server. Then it says whether an operator has taken some out.
+    pub(crate) fn shortage(&self) -> Option<Shortage> {
+        let backends = self.backends.as_deref().filter(|_| self.has_any == Some(false))?;
+        Some(if offer::has_taken_out(backends) { Shortage::TakenOut } else { Shortage::Lost })
+    }
+}
+
+/// Why HAProxy has no server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Shortage {
+    Lost,
+    TakenOut,
+}
+
+impl CheckState {
+    /// Whether the check asks HAProxy about all of its servers.
+    pub(crate) fn counts_servers(&self) -> bool {
+        matches!(self.probe(), Probe::Haproxy { backend: None, .. })
+    }
+
+    /// Since when another host could have served, and this one has had no server.
+    fn behind_since(&self) -> Option<Instant> {
+        let since = self.servers.since.max(self.servers.relief_since?);
+        (self.servers.has_any == Some(false) && self.disqualifies()).then_some(since)
+    }
+}
+
+impl Health {
+    /// Takes for which checks another host could serve instead. Returns whether this host's penalty may
+    /// have changed.
+    pub(crate) fn set_relief(&mut self, now: Instant, has_relief: impl Fn(&str) -> bool) -> bool {
+        let mut has_changed = false;
+        for check in self.checks.iter_mut().filter(|check| check.counts_servers()) {
+            let since = check.servers.relief_since.unwrap_or(now);
+            check.servers.relief_since = has_relief(&check.name).then_some(since);
+
+            let is_behind = check.behind_since().is_some_and(|at| now >= at + COMPARED_FOR);
+            has_changed |= is_behind != check.servers.is_behind;
+            check.servers.is_behind = is_behind;
+        }
+        has_changed
+    }
+
+    /// Since when this host has had no server, if it is unfit because only other hosts reach one.
+    pub(crate) fn lacks_servers_since(&self) -> Option<Instant> {
+        let all = self.checks.iter().map(|check| &check.servers);
+        all.filter(|servers| servers.is_behind).map(|servers| servers.since).min()
+    }
+
+    /// Whether it will be, if nothing changes.
+    pub(super) fn may_lack_servers(&self) -> bool {
+        self.checks.iter().any(|check| check.behind_since().is_some())
+    }
+}

@@ -1,0 +1,139 @@
+//! Fixed stories about hosts that offer different things.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use vipd_data::event::Event;
+use vipd_data::status::Ready;
+use vipd_formats::wire::offer::{Listing, Sites};
+use vipd_operations::verdict::State;
+
+use super::care::{PROGRESS, SOCKET, clusters, clusters_with};
+use super::events::Happening;
+use super::{S, Story};
+
+impl Story {
+    /// What the proxy of a host listens for.
+    pub(super) fn lists(&mut self, host: usize, ports: &[u16], sites: &[&str]) {
+        let group = vipd_sim::parse(&self.file).groups[0].clone();
+        let ports = ports.iter().map(|port| SocketAddr::new(group.addresses[0].ip, *port));
+        let sites = Sites {
+            names: Some(sites.iter().map(|name| (*name).to_owned()).collect()),
+            doubt: None,
+        };
+
+        let listing = Listing {
+            ports: [(group.name, Arc::new(ports.collect()))].into(),
+            sites: [(group.proxy.unwrap().name().to_owned(), Arc::new(sites))].into(),
+        };
+        self.world.step(host, Event::Listing(listing));
+    }
+
+    fn with_one_site() -> [Self; 2] {
+        clusters("nginx", PROGRESS).map(|mut story| {
+            story.nodes().for_each(|host| story.lists(host, &[80], &["shop"]));
+            story.pass(15 * S);
+            story
+        })
+    }
+}
+
+#[test]
+fn a_site_that_only_the_holder_has_is_named_at_once_and_missed_after_a_move() {
+    for mut story in Story::with_one_site() {
+        story.lists(0, &[80], &["shop", "blog"]);
+        story.pass(S);
+        story.never_ready(1, 8 * S);
+        for host in story.nodes() {
+            assert!(story.world.condition(host, "backup-lacks").unwrap().contains("the site blog"));
+        }
+
+        story.move_to(1);
+        story.pass(3 * S);
+        assert!(story.world.condition(1, "holder-lacks").unwrap().contains("the site blog"));
+
+        story.nodes().for_each(|host| story.lists(host, &[80], &["shop", "blog"]));
+        story.pass(15 * S);
+        story.assert_safe();
+
+        // The earlier holder is now a backup like any other.
+        story.lists(0, &[80], &["shop", "blog", "wiki"]);
+        story.pass(15 * S);
+        story.assert_safe();
+    }
+}
+
+#[test]
+fn a_change_that_begins_on_a_backup_raises_nothing_for_ten_minutes() {
+    let [mut story, _] = Story::with_one_site();
+    story.lists(1, &[80, 443], &["shop", "blog"]);
+    story.pass(590 * S);
+    story.assert_safe();
+
+    story.pass(15 * S);
+    assert!(
+        story
+            .world
+            .condition(0, "holder-lacks")
+            .unwrap()
+            .contains("the site blog, and the port 443")
+    );
+}
+
+#[test]
+fn a_failover_passes_over_the_backup_that_lacks_a_site() {
+    let [_, mut story] = Story::with_one_site();
+    story.lists(1, &[80], &[]);
+    story.pass(10 * S);
+
+    story.begin(Happening::PowerLoss(0), 100 * S);
+    story.pass(10 * S);
+    assert_eq!(story.used(), 2);
+}
+
+#[test]
+fn what_is_not_compared_keeps_the_rest_of_the_check() {
+    for mut story in clusters_with("haproxy", "not-compared = ['dashboard']", SOCKET, 0) {
+        story.has_backends(0, &["app", "dashboard"], &[]);
+        story.pass(20 * S);
+        story.assert_safe();
+
+        story.has_backends(0, &["app", "dashboard", "shop"], &[]);
+        story.pass(10 * S);
+        assert_eq!(story.readiness(1), Ready::No);
+    }
+}
+
+#[test]
+fn hosts_that_differ_on_purpose_are_ok_but_not_called_safe() {
+    let [mut story, _] = clusters("haproxy", SOCKET);
+    story.has_backends(0, &["blue"], &["green"]);
+    story.has_backends(1, &["green"], &["blue"]);
+    story.pass(20 * S);
+
+    let group = story.verdict(0);
+    assert_eq!((group.state, group.may_fail), (State::Ok, Some(1)));
+    assert!(group.outlook.contains("untested") && !group.outlook.contains("Safe"), "{group:#?}");
+    assert_eq!(story.world.condition(0, "backend-down"), None);
+}
+
+#[test]
+fn one_lost_backend_is_found_among_thousands() {
+    let [mut story, _] = clusters("haproxy", SOCKET);
+    let dead: Vec<_> = (0..3000).map(|n| format!("former{n}")).collect();
+    let mut dead: Vec<_> = dead.iter().map(String::as_str).collect();
+    story.has_backends(1, &["app", "shop"], &dead);
+    dead.push("shop");
+    story.has_backends(0, &["app"], &dead);
+    story.pass(10 * S);
+
+    for host in story.nodes() {
+        assert!(
+            story
+                .world
+                .condition(host, "backend-down")
+                .unwrap()
+                .contains("the backend shop, unlike")
+        );
+    }
+}

@@ -1,0 +1,254 @@
+//! The hosts compare their ports, sites and backends. Each story has real proxies, and a client that judges.
+
+use std::io::{Read as _, Write as _};
+use std::time::{Duration, Instant};
+
+use netns_tests::{Result, guide, pause, wait_until};
+
+use super::site::{Plan, SECOND, Site, TIMEOUT};
+use crate::common::{status_text, wait_status};
+
+/// Longer than vipd lets a holder be without servers.
+const PATIENCE: Duration = Duration::from_secs(16);
+/// Longer than a difference needs to show.
+const SPREAD: Duration = Duration::from_secs(13);
+
+/// Two local servers that `app start PORT` and `app stop PORT` control, and a frontend that takes the backend
+/// from the name of the site.
+const HAPROXY: &str = r#"
+cat >/usr/local/bin/app <<'END'
+#!/bin/sh
+if [ $1 = stop ]; then exec systemctl stop app$2; fi
+echo "pid /run/app$2.pid; daemon off; events {} http { server { listen 127.0.0.1:$2; return 200; } }" >/etc/app$2.conf
+systemd-run -q -u app$2 nginx -c /etc/app$2.conf
+END
+chmod +x /usr/local/bin/app; app start 8000; app start 8001
+cat >>/etc/haproxy/haproxy.cfg <<END
+frontend web
+ bind :80
+ use_backend %[req.hdr(host)]
+backend shop
+ default-server check inter 500ms
+ server a 127.0.0.1:8000
+ server b 127.0.0.1:8001
+END
+systemctl enable --now haproxy"#;
+
+const NGINX: &str =
+    "echo 'server { listen 80; server_name shop; return 200; }' >/etc/nginx/conf.d/shop.conf
+echo \"server { listen 80 default_server; server_name _ $(hostname).example.com; return 404; }\" \
+    >/etc/nginx/sites-enabled/default
+systemctl enable --now nginx";
+
+impl Site {
+    /// The status with which a site answers through the floating address.
+    fn status_of(&self, name: &str) -> Option<u16> {
+        let mut stream = self.open().ok()?;
+        stream.set_read_timeout(Some(5 * SECOND)).ok()?;
+        write!(stream, "GET / HTTP/1.1\r\nHost: {name}\r\nConnection: close\r\n\r\n").ok()?;
+
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).ok()?;
+        answer.split(' ').nth(1)?.parse().ok()
+    }
+
+    fn wait_served(&self, name: &str) -> Result {
+        wait_until("an answer of the site", TIMEOUT, || Ok(self.status_of(name) == Some(200)))
+            .map(drop)
+    }
+
+    fn order(&self, host: usize, order: &str) {
+        self.machines[host].sh(&format!("echo '{order}' | socat - /run/haproxy/admin.sock"));
+    }
+
+    /// Changes the file of HAProxy with a sed script, and reloads it.
+    fn edit_haproxy(&self, host: usize, script: &str) {
+        self.machines[host]
+            .sh(&format!("sed -i '{script}' /etc/haproxy/haproxy.cfg; systemctl reload haproxy"));
+    }
+
+    #[track_caller]
+    fn assert_safe(&self) {
+        for machine in &self.machines {
+            let status = status_text(machine);
+            assert!(status.starts_with("OK") && status.contains("Safe if"), "{status}");
+        }
+    }
+
+    /// What `vipctl wait` says when it fails right after this command.
+    fn refusal_after(&self, host: usize, command: &str) -> String {
+        self.machines[host].sh(&format!("{command} && ! vipctl wait --timeout 12s 2>&1"))
+    }
+}
+
+#[test]
+fn a_site_of_nginx_that_the_backup_lacks_is_not_safe() -> Result {
+    let site = Site::with("sites", 2, NGINX, "")?;
+    let (holder, backup) = site.settle();
+    site.assert_safe();
+
+    let add =
+        "echo 'server { listen 80; server_name blog; return 200; }' >/etc/nginx/conf.d/blog.conf";
+    let said = site.refusal_after(holder, &format!("{add}; systemctl reload nginx"));
+    assert!(said.contains("lacks the site blog"), "{said}");
+
+    // The file alone serves nobody.
+    site.machines[backup].sh(add);
+    pause(SPREAD);
+    assert!(status_text(&site.machines[holder]).contains("NOT SAFE"));
+
+    site.machines[holder].sh(&format!("vipctl move --yes hap{}", backup + 1));
+    assert_eq!(site.status_of("blog"), Some(404));
+    wait_status(&site.machines[backup], "holder-lacks")?;
+
+    site.machines[backup].sh("systemctl reload nginx; vipctl wait");
+    wait_status(&site.machines[backup], "Safe if")?;
+    assert_eq!(site.status_of("blog"), Some(200));
+
+    site.machines[holder].sh("echo '# changed' >>/etc/nginx/conf.d/blog.conf");
+    wait_status(&site.machines[backup], "untested")?;
+    assert!(status_text(&site.machines[backup]).starts_with("OK"));
+    assert!(!site.machines[backup].sh("vipctl wait").contains("safe"));
+    Ok(())
+}
+
+#[test]
+fn a_backend_or_port_that_the_backup_lacks_is_not_safe_unless_it_is_exempt() -> Result {
+    let site = Site::with("lacks", 2, HAPROXY, "")?;
+    let (holder, backup) = site.settle();
+
+    // None of this is missed by a client of the floating address.
+    site.edit_haproxy(holder, "$a listen stats\\n bind 127.0.0.1:8404\\n stats enable");
+    site.edit_haproxy(backup, "$a listen new\\n bind :8080\\n server a 127.0.0.1:8000 check");
+    pause(2 * SPREAD);
+    site.assert_safe();
+
+    let add = "printf 'listen blog\\n bind :81\\n server a 127.0.0.1:8000 check\\n' >>/etc/haproxy/haproxy.cfg";
+    let said = site.refusal_after(holder, &format!("{add}; systemctl reload haproxy"));
+    assert!(said.contains("lacks the backend blog, and the port 81"), "{said}");
+
+    site.machines[holder].sh(
+        "cd /root; sed '/^addresses/a not-compared = [\"blog\", \"81\"]' /etc/vipd/vipd.toml >new
+         vipctl apply --yes new",
+    );
+    site.settle();
+    site.assert_safe();
+
+    let wrong = "sed -i '/^backend shop/,/^listen/s/:800/:900/' /etc/haproxy/haproxy.cfg; systemctl reload haproxy";
+    site.refusal_after(backup, wrong);
+    Ok(())
+}
+
+#[test]
+fn a_holder_without_servers_gives_way_to_a_backup_that_keeps_its_orders() -> Result {
+    let site = Site::with("orders", 2, HAPROXY, "")?;
+    let ((holder, backup), changes) = (site.settle(), site.changes());
+
+    // A rolling deployment begins on the holder, which alone has lost the other server. It spans a reload.
+    site.machines[holder].sh("app stop 8001");
+    site.order(holder, "set server shop/a state maint");
+    wait_status(&site.machines[holder], "MAINT or DRAIN")?;
+    site.edit_haproxy(holder, "s/:8000$/:8000 disabled/");
+    pause(PATIENCE);
+    assert_eq!((site.changes(), site.status_of("shop")), (changes, Some(503)));
+
+    site.order(backup, "set server shop/a weight 0");
+    site.wait_holder(backup)?;
+    site.wait_served("shop")
+}
+
+#[test]
+fn a_holder_gives_way_if_only_a_weightless_server_is_left_however_often_it_reloads() -> Result {
+    let setup = format!("{}\n", HAPROXY.replace(":8001\n", ":8001 weight 0\n"));
+    let site = Site::with("weight", 2, &setup, "")?;
+    let (holder, backup) = site.settle();
+
+    site.machines[holder].sh("app stop 8000");
+    let began = Instant::now();
+    while site.holder() == Some(holder) {
+        assert!(began.elapsed() < 2 * PATIENCE);
+        site.machines.iter().for_each(|machine| drop(machine.sh("systemctl reload haproxy")));
+        pause(3 * SECOND);
+    }
+    site.wait_holder(backup)?;
+    site.wait_served("shop")
+}
+
+#[test]
+fn a_holder_whose_new_haproxy_has_only_disabled_servers_gives_way() -> Result {
+    let site = Site::with("slots", 2, HAPROXY, "")?;
+    let (holder, backup) = site.settle();
+
+    site.edit_haproxy(holder, "s/default-server check/& disabled/");
+    site.wait_holder(backup)?;
+    site.wait_served("shop")
+}
+
+#[test]
+fn a_backend_that_all_hosts_lose_is_a_warning_once_it_fails_a_request() -> Result {
+    let more = "backend blog\n server a 127.0.0.1:8002 check inter 500ms\n\
+        backend certbot\n server a 127.0.0.1:8402 check\nbackend moved\n http-request return status 200\nEND\n\
+        app start 8002; systemctl enable";
+    let site = Site::with("shared", 2, &HAPROXY.replace("END\nsystemctl enable", more), "")?;
+    let ((holder, _), changes) = (site.settle(), site.changes());
+
+    site.machines.iter().for_each(|machine| drop(machine.sh("app stop 8002")));
+    for _ in 0..SPREAD.as_secs() {
+        assert_eq!(site.status_of("moved"), Some(200));
+        site.status_of("certbot");
+        pause(SECOND);
+    }
+    site.assert_safe();
+
+    assert_eq!(site.status_of("blog"), Some(503));
+    for machine in &site.machines {
+        wait_status(machine, "the backend blog, and fails")?;
+        assert!(status_text(machine).starts_with("WARNING"));
+    }
+
+    site.machines.iter().for_each(|machine| drop(machine.sh("app start 8002")));
+    wait_status(&site.machines[holder], "Safe if")?;
+    assert_eq!(site.changes(), changes);
+    Ok(())
+}
+
+#[test]
+fn a_backup_whose_check_keeps_failing_is_not_ready() -> Result {
+    let site = Site::with("streak", 2, HAPROXY, "")?;
+    site.append("[[check]]\nname = \"app\"\nhttp = \"http://127.0.0.1:8000/\"");
+    let (holder, backup) = site.settle();
+
+    for _ in 0..3 {
+        site.machines[backup].sh("app stop 8000; sleep 7; app start 8000; sleep 4");
+    }
+    let said = site.refusal_after(holder, "true");
+    assert!(said.contains("keeps failing"), "{said}");
+
+    site.settle();
+    Ok(())
+}
+
+#[test]
+fn in_an_upgrade_a_difference_counts_only_once_all_hosts_report_and_a_holder_is_still_replaced()
+-> Result {
+    let old = guide::old_package(guide::LAST_RELEASE);
+    let site = Site::start(&Plan { package: Some(&old), ..Plan::pair("offers-mixed", HAPROXY) })?;
+    let (holder, backup) = site.settle();
+    let new = guide::package(site.lab.dir());
+
+    site.edit_haproxy(holder, "$a backend blog\\n server a 127.0.0.1:8000 check inter 500ms");
+    site.install(holder, &new);
+    pause(SPREAD);
+    site.settle();
+
+    for (from, to) in [(holder, backup), (backup, holder)] {
+        site.machines[from].sh("app stop 8000; app stop 8001");
+        site.wait_holder(to)?;
+        site.wait_served("shop")?;
+        site.machines[from].sh("app start 8000; app start 8001");
+        site.settle();
+    }
+
+    site.install(backup, &new);
+    wait_status(&site.machines[holder], "lacks the backend blog")
+}
