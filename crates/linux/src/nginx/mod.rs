@@ -72,7 +72,7 @@ impl SiteReader {
         };
         let known = match self.known.remove(&key) {
             Some(known) if known.holds_for(&candidates) => known,
-            old => Known::find(&proxy.what, candidates, old.and_then(|old| old.served)),
+            old => Known::find(&proxy.what, candidates, old),
         };
         self.known.entry(key).or_insert(known).sites.clone()
     }
@@ -83,9 +83,13 @@ impl Known {
         self.candidates == *candidates && self.expires.is_none_or(|end| clock::now() < end)
     }
 
-    fn find(proxy: &ProxyKind, candidates: BTreeSet<u32>, mut served: Option<Served>) -> Self {
+    fn find(proxy: &ProxyKind, candidates: BTreeSet<u32>, old: Option<Self>) -> Self {
+        let is_repeated = old.as_ref().is_some_and(|old| old.candidates == candidates);
+        let mut served = old.and_then(|old| old.served);
+
+        // A worker that has just been forked still has the title of its master.
         let workers = workers::find(proxy, &candidates);
-        let have_settled = workers.as_ref().is_ok_and(|workers| workers.have_settled);
+        let have_settled = workers.as_ref().map_or(is_repeated, |workers| workers.have_settled);
 
         let names = workers.and_then(|workers| {
             if let Some(served) = served.as_ref().filter(|s| !s.workers.is_disjoint(&workers.all)) {
