@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use vipd_data::finding::Verdict;
 use vipd_formats::config::{self, Diagnostic, Member, Severity, redact};
 use vipd_linux::fence::times::Times;
-use vipd_linux::net::vrf;
+use vipd_linux::net::local::is_here;
 use vipd_linux::system::file::{STATE, read_text};
 use vipd_linux::system::rights::{self, DAEMON, Rights};
 
@@ -115,7 +115,7 @@ fn pointed(found: &Diagnostic, name: &str, text: &str) -> Finding {
 /// otherwise its own.
 fn this_host(config: &config::Config, node: Option<&str>) -> String {
     let named = config.voters().find(|voter| Some(voter.name) == node);
-    let here = named.filter(|voter| voter.addresses().any(vrf::is_own));
+    let here = named.filter(|voter| voter.addresses().any(is_here));
     here.map_or_else(
         || own_name(config, STATE_DIR.as_ref()).unwrap_or_default(),
         |voter| voter.name.to_owned(),

@@ -13,7 +13,7 @@ use vipd_formats::config;
 use vipd_formats::config::edit::Edit;
 use vipd_formats::wire::text::without_mark;
 use vipd_linux::container;
-use vipd_linux::net::vrf;
+use vipd_linux::net::local::is_here;
 use vipd_linux::process::program;
 use vipd_linux::process::root::list::OWN_FILE;
 use vipd_linux::state::private;
@@ -357,7 +357,7 @@ fn check_address(file: &str, name: &str) -> Result<config::Config, Failure> {
     })?;
     let own =
         parsed.0.voters().find(|host| host.name == name).and_then(|host| host.addresses().next());
-    match own.filter(|ip| !vrf::is_own(*ip)) {
+    match own.filter(|ip| !is_here(*ip)) {
         Some(ip) => Err(Failure::Other(format!(
             "this host does not have {ip}, the address that was given for it. Nothing was stored. \
              Ask for another token with the right address; if the file already names this host, use \

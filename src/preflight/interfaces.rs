@@ -9,7 +9,7 @@ use vipd_formats::config::Member;
 use vipd_formats::types::IfIndex;
 use vipd_linux::gate::list_links;
 use vipd_linux::net::netlink::Requests;
-use vipd_linux::net::{queues, vrf};
+use vipd_linux::net::{local, queues};
 
 use super::{Diagnosis, Preflight, Purpose};
 
@@ -67,7 +67,7 @@ fn examine(tests: &Preflight) -> io::Result<Vec<Diagnosis>> {
     });
     let mut results: Vec<_> = results.chain(ports).collect();
     let Some(own) = config.nodes.get(me).map(|node| node.address) else { return Ok(results) };
-    if tests.purpose == Purpose::Apply && !vrf::is_own(own) {
+    if tests.purpose == Purpose::Apply && !local::is_here(own) {
         results.push(Diagnosis::bad("address", format!("it does not have its address {own}")));
     }
     for peer in config.bgp_peers(me) {

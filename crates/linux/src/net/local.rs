@@ -5,7 +5,7 @@ use std::net::{IpAddr, UdpSocket};
 
 use vipd_formats::types::Family;
 
-/// Whether this host has the address now.
+/// Whether this host has the address now. A test by binding would accept any with `ip_nonlocal_bind`.
 pub fn is_here(ip: IpAddr) -> bool {
     ip.is_loopback() || addresses().contains(&ip)
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, UdpSocket};
+use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::path::Path;
 use std::time::Duration;
@@ -59,14 +59,7 @@ pub fn has_driver() -> bool {
     DRIVER.iter().any(|path| Path::new(path).exists())
 }
 
-/// Whether this host has the address, in a VRF or outside.
-pub fn is_own(ip: IpAddr) -> bool {
-    // A socket can only be bound to an address that the host has.
-    UdpSocket::bind((ip, 0)).is_ok()
-        || addresses().is_ok_and(|all| all.iter().any(|(here, _)| here.ip == ip))
-}
-
-/// Whether an interface has this address. Unlike [`is_own`], this is not misled by `ip_nonlocal_bind`.
+/// Whether an interface has this address, in a VRF or outside.
 pub fn is_on_interface(ip: IpAddr) -> bool {
     let all = Requests::open().and_then(|mut kernel| kernel.list(LIMIT));
     all.is_ok_and(|all| all.iter().any(|here| here.ip == ip))
