@@ -18,6 +18,7 @@ use crate::preflight::address_in_use::strangers;
 use crate::preflight::{Diagnosis, Preflight, Purpose, unknown_host};
 use crate::setup::instance;
 
+use super::doctor::nonlocal_bind::{self, Setting};
 use super::doctor::{self, HostInfo};
 use super::failure::Failure;
 use super::terminal::{json, print_text, stdout_color};
@@ -68,7 +69,8 @@ pub(crate) fn check(common: &Common, args: &CheckArgs) -> Result<u8, Failure> {
 
 /// Checks the files of the proxies. Returns the name, the text and the findings of each.
 fn proxies(config: &config::Config) -> Vec<(String, String, Vec<Diagnostic>)> {
-    let files = config.proxy_files().into_iter().filter_map(|(path, vips)| {
+    let files = config.proxy_files().into_iter().filter_map(|(path, mut vips)| {
+        vips.retain(|ip| !Setting::of(*ip).is_on());
         // The proxy need not exist on the host that runs the check.
         let text = read_text(path, STATE).ok()?;
         let found = config::lint::haproxy(&text, &vips);
@@ -148,6 +150,7 @@ async fn test_host(config: &config::Config, args: &CheckArgs) -> Result<Vec<Find
         let times = doctor::cut_times(config, Some(me), &[], Times::open(STATE_DIR.as_ref())).await;
         let note = |time| Diagnosis { name: "fence", verdict: Verdict::Note, ..time };
         found.extend(times.into_iter().map(note));
+        found.extend(nonlocal_bind::missing(config).await);
     }
     found.extend(arp_rate(config));
     found.extend(doctor::untested_proxy(config).await);

@@ -173,6 +173,15 @@ pub(super) async fn join(common: &Common, yes: bool) -> Result<u8, Failure> {
     // From here on, the join either succeeds or is undone.
     let _interrupts = signal(SignalKind::interrupt()).map_err(|e| cannot("ignore Ctrl-C", &e))?;
     store(&welcome, &secrets)?;
+    if !is_witness {
+        let said = doctor::nonlocal_bind::prepare(&config).await;
+        // A closed output is no reason to stop here.
+        let _ = if common.json {
+            io::stderr().write_all(said.as_bytes())
+        } else {
+            io::stdout().write_all(said.as_bytes())
+        };
+    }
     let daemon = async {
         drop(hold);
         start_daemon(common, unit).await

@@ -165,6 +165,9 @@ cp "$root/root/.ssh/id_ed25519.pub" "$root/root/.ssh/authorized_keys"
 echo 'StrictHostKeyChecking accept-new' >"$root/root/.ssh/config"
 "#;
 
+/// The name of [`Rootfs::ensure_tunable`].
+const TUNABLE: &str = "tunable-1";
+
 /// The root file system that all hosts share, read-only.
 #[derive(Clone, Debug)]
 pub struct Rootfs {
@@ -218,6 +221,16 @@ impl Rootfs {
     /// As [`Rootfs::ensure_stack`].
     pub fn ensure_with(name: &'static str, packages: &str, finish: &str) -> Result<Self, Error> {
         Self::ensure()?.extend(name, packages, finish)
+    }
+
+    /// With nginx and `nft`, for hosts that may change the kernel's settings of their own network. On
+    /// others, /proc/sys is read-only.
+    ///
+    /// # Errors
+    /// As [`Rootfs::ensure_stack`].
+    pub fn ensure_tunable() -> Result<Self, Error> {
+        let finish = r#"chroot "$root" systemctl disable haproxy nginx"#;
+        Self::ensure_with(TUNABLE, "nginx nftables", finish)
     }
 
     /// Debian 13 with Docker, Podman, kubeadm and ssh. It needs `micromamba` and `umoci`.
@@ -659,6 +672,9 @@ fn launch(rootfs: &Rootfs, dir: &Path, name: &str, netns: Option<&str>) -> Resul
         .stdin(Stdio::null())
         .stdout(console)
         .stderr(errors);
+    if rootfs.name == TUNABLE {
+        nspawn.env("SYSTEMD_NSPAWN_API_VFS_WRITABLE", "network");
+    }
     if rootfs.name == engines::ROOT {
         io("create the storage of the engines", engines::allow(&mut nspawn, dir))?;
     }

@@ -5,6 +5,7 @@ mod chats;
 mod connections;
 mod database;
 mod defaults;
+mod floating_bind;
 mod graceful;
 mod hiccups;
 mod incidents;

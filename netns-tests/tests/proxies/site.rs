@@ -80,15 +80,26 @@ impl Site {
         Self::start(&Plan { count, options, ..Plan::pair(label, setup) })
     }
 
-    pub(super) fn start(plan: &Plan<'_>) -> Result<Self> {
-        let Plan { label, count, options, edit, .. } = *plan;
-        let lab = Lab::new(label)?;
+    /// Hosts that may change their network, with their proxies and the package, before `vipctl init`.
+    pub(super) fn tunable(label: &str, count: usize, setup: &str) -> Result<Self> {
+        let root = Rootfs::ensure_tunable().expect("a root file system");
+        Self::without_file(&Plan { count, root: Some(&root), ..Plan::pair(label, setup) })
+    }
+
+    fn without_file(plan: &Plan<'_>) -> Result<Self> {
+        let lab = Lab::new(plan.label)?;
         let client = lab.host("client", &["192.168.34.10/24"])?;
         let watch = Watch::new();
         let mut site = Self { machines: Vec::new(), hosts: Vec::new(), client, watch, lab };
-        for _ in 0..count {
+        for _ in 0..plan.count {
             site.boot(plan)?;
         }
+        Ok(site)
+    }
+
+    pub(super) fn start(plan: &Plan<'_>) -> Result<Self> {
+        let Plan { count, options, edit, .. } = *plan;
+        let site = Self::without_file(plan)?;
 
         let machines = &site.machines;
         let names: Vec<_> = (2..=count).map(|n| format!("hap{n}=192.168.34.{}", 131 + n)).collect();

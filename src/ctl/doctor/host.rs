@@ -20,6 +20,7 @@ use crate::preflight::Diagnosis;
 use crate::setup::instance;
 
 use super::mentions::{self, Use};
+use super::nonlocal_bind::Setting;
 
 /// Problems of vipd for which doctor has tests of its own.
 const FOUND_ELSEWHERE: [Name; 12] = [
@@ -286,22 +287,19 @@ fn binds(
     absent: &[IpAddr],
     sysctl: &dyn Fn(&str) -> Option<u32>,
 ) -> Option<Diagnosis> {
-    let may_bind = |ip: &IpAddr| {
-        let family = if ip.is_ipv4() { "ipv4" } else { "ipv6" };
-        sysctl(&format!("net.{family}.ip_nonlocal_bind")) == Some(1)
-    };
-    let absent: Vec<_> = absent.iter().copied().filter(|ip| !may_bind(ip)).collect();
-    let count = lint::haproxy(text, &absent).len();
+    let is_bound = |ip: &&IpAddr| !lint::haproxy(text, &[**ip]).is_empty();
+    let mut settings = absent.iter().filter(is_bound).map(|ip| Setting::of(*ip));
+    let setting = settings.find(|setting| sysctl(&setting.name()) != Some(1))?;
+
     let text = format!(
         "{} binds to a virtual address: HAProxy does not start on a host without this address",
         path.display()
     );
-    (count > 0).then(|| {
-        Diagnosis::bad("proxy", text).fix(
-            "add `transparent` to that `bind`, or leave the address out; or `sysctl -w \
-             net.ipv4.ip_nonlocal_bind=1`, and set that in /etc/sysctl.d, too",
-        )
-    })
+    let fix = format!(
+        "add `transparent` to that `bind`, or leave the address out; or run `{}`",
+        setting.command()
+    );
+    Some(Diagnosis::bad("proxy", text).fix(fix))
 }
 
 /// The problems that the vipd of this host reports, one for each cause.

@@ -8,6 +8,7 @@ mod lease;
 mod mentions;
 mod network;
 pub(super) mod new_checks;
+pub(super) mod nonlocal_bind;
 mod pair;
 pub(super) mod proposals;
 pub(super) mod proxy_check;
@@ -241,6 +242,7 @@ pub(crate) async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report
         results.extend(nobody_told(config));
         results.extend(untested_proxy(config).await);
         results.extend(proxy_check::unlike_on_backups(config).await);
+        results.extend(nonlocal_bind::missing(config).await);
         results.extend(blind_pair(config, host.name));
         results.extend(drain::run_tests(config, host.status.is_some()).await);
         results.extend(routed::run_tests(config, host.status).await);

@@ -12,6 +12,7 @@ use vipd_linux::net::sockdiag;
 use vipd_linux::process::program::systemctl;
 use vipd_linux::system::cgroup::Cgroup;
 
+use super::nonlocal_bind::Setting;
 use super::proxy_files::{PROPERTIES, ProxyFiles};
 use crate::ctl::properties::Properties;
 
@@ -28,6 +29,8 @@ pub(crate) struct Service {
     /// Where it listens now.
     listeners: Vec<SocketAddr>,
     pub(crate) files: ProxyFiles,
+    /// Whether `ip_nonlocal_bind` is about to be set for it.
+    pub(crate) gets_nonlocal_bind: bool,
 }
 
 impl Service {
@@ -47,6 +50,7 @@ impl Service {
             is_running: matches!(shown.get("ActiveState"), "active" | "reloading"),
             listeners: listeners_of_unit(&unit),
             files: ProxyFiles::of_unit(&unit, &shown),
+            gets_nonlocal_bind: false,
             unit,
         }
     }
@@ -122,11 +126,28 @@ impl Service {
         all.iter().any(|at| at.ip() == address || (!at.ip().is_loopback() && is_ready(at.port())))
     }
 
+    /// Whether it is an HAProxy or nginx whose files need `ip_nonlocal_bind` on a host without `address`.
+    pub(crate) fn binds_floating(&self, address: IpAddr) -> bool {
+        let binds = || self.files.binds.iter();
+        let is_covered = |port| {
+            let mut wildcards = binds().map(|b| b.address).filter(|at| at.ip().is_unspecified());
+            wildcards.any(|at| at.port() == port && at.is_ipv4() == address.is_ipv4())
+        };
+
+        // nginx uses one socket for all addresses of a port if any `listen` asks for that.
+        let is_nginx = Product::named(&self.unit) == Product::Nginx;
+        let mut floating = binds().filter(|b| b.address.ip() == address && !b.is_transparent);
+        floating.any(|b| self.is_haproxy() || (is_nginx && !is_covered(b.address.port())))
+    }
+
+    /// Whether it runs without listening on `address`, as after a reload that has failed.
+    pub(crate) fn runs_without(&self, address: IpAddr) -> bool {
+        !self.listeners.is_empty() && self.listeners.iter().all(|at| at.ip() != address)
+    }
+
     /// Whether it can serve `address` only if the host has that address when it starts.
     pub(crate) fn needs(&self, address: IpAddr) -> bool {
-        let family = if address.is_ipv4() { "ipv4" } else { "ipv6" };
-        let nonlocal = fs::read_to_string(format!("/proc/sys/net/{family}/ip_nonlocal_bind"));
-        if nonlocal.is_ok_and(|value| value.trim() == "1") || self.follows_addresses() {
+        if self.gets_nonlocal_bind || Setting::of(address).is_on() || self.follows_addresses() {
             return false;
         }
         if self.listeners.iter().any(|at| at.ip() == address) && !is_here(address) {

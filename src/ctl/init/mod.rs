@@ -139,7 +139,8 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
     } else {
         writeln!(out, "wrote {name} and {key}\n")
     };
-    print(format!("{out}{}\n{remarks}", watch.report).as_bytes())?;
+    let setting = watch.binds_floating.map(|unit| steps::allow_bind(&file, &unit, address));
+    print(format!("{out}{}{}\n{remarks}", watch.report, setting.unwrap_or_default()).as_bytes())?;
     print(runtime.block_on(super::doctor::host_warnings(&parsed, &hosts.me)).as_bytes())?;
     print(runtime.block_on(firewall::advice(&parsed, &hosts.me)).as_bytes())?;
 

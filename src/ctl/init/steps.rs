@@ -9,8 +9,9 @@ use vipd_formats::config::{Config, On};
 use vipd_linux::system::image;
 
 use crate::api::client::Client;
-use crate::cli::Common;
+use crate::cli::{CONFIG_FILE, Common};
 use crate::ctl::decisions::operator;
+use crate::ctl::doctor::nonlocal_bind::Setting;
 use crate::ctl::failure::Failure;
 use crate::ctl::mail;
 use crate::ctl::node::start_daemon;
@@ -19,6 +20,24 @@ use super::Hosts;
 
 fn others<'a>(hosts: &'a Hosts<'_>) -> Vec<&'a (String, IpAddr)> {
     hosts.nodes.iter().chain(&hosts.witness).filter(|(name, _)| *name != hosts.me).collect()
+}
+
+/// Lets `unit` bind `address` on this host, unless `file` is not the one that its vipd reads. Returns a
+/// text that says so, and what the other hosts need.
+pub(super) fn allow_bind(file: &Path, unit: &str, address: IpAddr) -> String {
+    let setting = Setting::of(address);
+    let command = setting.command();
+    if file != Path::new(CONFIG_FILE) {
+        return format!(
+            "{unit} binds the floating address, which a backup does not have. To allow that, run this on \
+             every host before vipd starts:\n  {command}\n"
+        );
+    }
+
+    let here = setting.turn_on(unit);
+    format!(
+        "{here}`vipctl join` does the same. On a host that gets a copy of the file instead, run:\n  {command}\n"
+    )
 }
 
 /// Starts vipd, and returns a text with a token for each other host.

@@ -10,6 +10,7 @@ use vipd_linux::process::root::list::{List, OWN_FILE};
 use vipd_linux::proxy::without_process;
 use vipd_linux::system::image;
 
+use crate::ctl::doctor::nonlocal_bind::Setting;
 use crate::ctl::doctor::proposals::{Proposal, is_web_port, local, propose};
 use crate::ctl::doctor::proxy_check::ADVICE;
 use crate::ctl::doctor::proxy_files::HAPROXY_FILE;
@@ -24,6 +25,8 @@ pub(super) struct Watch {
     pub(super) lines: String,
     /// The same for the user, with warnings.
     pub(super) report: String,
+    /// The unit that needs `ip_nonlocal_bind` to run on every host.
+    pub(super) binds_floating: Option<String>,
 }
 
 impl Watch {
@@ -32,7 +35,7 @@ impl Watch {
             "warning: nothing is watched. If the service fails, its host keeps the address, and \
              clients get no answer.\n{why}\n"
         );
-        Self { lines: String::new(), report }
+        Self { report, ..Self::default() }
     }
 
     fn say(&mut self, text: &str) {
@@ -65,7 +68,7 @@ pub(super) async fn find(
     match wanted {
         Some("none") => return Watch::nothing("You can add a `proxy` or a `[[check]]` later."),
         Some("patroni") => return patroni(hosts).await,
-        Some(name) => return proxy(&Service::named(name).await, address).await,
+        Some(name) => return proxy(name, address).await,
         None if image::is_inside() => {
             return Watch::nothing(
                 "A container cannot see the services of its host. Add a `[[check]]` of your \
@@ -89,7 +92,7 @@ pub(super) async fn find(
     let mut watch = match candidates(found.iter(), address).as_slice() {
         // HAProxy leads clients to the primary on any host; PgBouncer only to its own server.
         [one] if !has_patroni || (one.is_haproxy() && one.has_clients(address)) => {
-            proxy(one, address).await
+            proxy(&one.unit, address).await
         }
         _ if has_patroni => patroni(hosts).await,
         _ => return Watch::nothing(&choice),
@@ -141,8 +144,16 @@ pub(in crate::ctl) fn proxy_line(service: &Service, run: Run) -> String {
 }
 
 /// Lets vipd manage and check a unit.
-async fn proxy(service: &Service, address: IpAddr) -> Watch {
-    let (unit, mut watch) = (&service.unit, Watch::default());
+async fn proxy(name: &str, address: IpAddr) -> Watch {
+    let (mut service, setting) = (Service::named(name).await, Setting::of(address));
+    let binds_floating = service.binds_floating(address);
+    service.gets_nonlocal_bind = binds_floating && (setting.is_on() || setting.can_change());
+
+    let (service, unit) = (&service, &service.unit);
+    let mut watch = Watch {
+        binds_floating: service.gets_nonlocal_bind.then(|| unit.clone()),
+        ..Watch::default()
+    };
 
     let run = if service.needs(address) { Run::Active } else { Run::Always };
     if run == Run::Active {
@@ -152,6 +163,18 @@ async fn proxy(service: &Service, address: IpAddr) -> Watch {
         ));
     } else {
         watch.say(&format!("vipd watches {unit}, and keeps it running on every host."));
+    }
+    if run == Run::Active && binds_floating {
+        watch.say(&format!(
+            "note: with {} = 1 it could run on every host, but this host does not let vipctl set that.",
+            setting.name()
+        ));
+    } else if binds_floating && service.runs_without(address) {
+        watch.say(&format!(
+            "warning: {unit} does not listen on {address} yet, although its files say so. On every host that \
+             has {} = 1, run:\n  systemctl restart {unit}",
+            setting.name()
+        ));
     }
     watch.lines = proxy_line(service, run) + "\n";
 
@@ -315,7 +338,7 @@ async fn patroni(hosts: &[(String, IpAddr)]) -> Watch {
         "vipd watches Patroni, which answers at {scheme}://{at} on this host. Only the host of the \
          {leader} serves the address.\n"
     );
-    let mut watch = Watch { lines, report };
+    let mut watch = Watch { lines, report, binds_floating: None };
     if is_standby {
         watch.say("warning: this is a standby cluster. When you promote it, remove `role` from the check, or no host serves.");
     }
