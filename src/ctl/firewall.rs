@@ -70,9 +70,27 @@ pub(super) async fn advice(config: &Config, me: &str) -> String {
             config.port
         );
     };
+    let ports = proxy_ports(&firewall, config, me).unwrap_or_default();
     format!(
-        "This host runs {name}. Unless you have already let the other hosts in, run:\n{steps}\n"
+        "This host runs {name}. Unless you have already let the other hosts in, run:\n{steps}{ports}\n"
     )
+}
+
+/// How to open the proxy's port, so that the nodes can try it at each other's own addresses.
+///
+/// A rule for the nodes alone would let that test pass on a host that has lost the rule for its clients.
+/// And only the operator knows who the clients are, so this is an example and no step.
+fn proxy_ports(firewall: &Firewall, config: &Config, me: &str) -> Option<String> {
+    config.find_node(me)?;
+    let mut probed = config.groups.iter().filter(|group| config.probes(group));
+    let port = probed.find_map(|group| config.client_port(&group.name))?;
+
+    Some(format!(
+        "vipd compares the ports of your service at each host's own address. So let the clients and the other \
+         hosts in by one rule for each port, and name no destination address in it. For example, to open port \
+         {port} to everybody:\n    {}\n",
+        firewall.open_to_all(port).join("\n    ")
+    ))
 }
 
 /// The same for a host that is going to join, which probably has the firewall of this one.
@@ -171,6 +189,27 @@ impl Firewall {
             Self::Unknown => return None,
         };
         Some((name, format!("  sudo {}\n{more}", commands.join("\n  sudo "))))
+    }
+
+    /// The commands that open a TCP port in both families.
+    fn open_to_all(&self, port: u16) -> Vec<String> {
+        match self {
+            Self::Unknown => Vec::new(),
+            Self::Ufw { .. } => vec![format!("ufw allow {port}/tcp")],
+            Self::Firewalld(zones) => {
+                let zone = zones.of_interface.as_ref().map(|zone| format!(" --zone={zone}"));
+                let zone = zone.unwrap_or_default();
+                let add = format!("firewall-cmd --permanent{zone} --add-port={port}/tcp");
+                vec![add, "firewall-cmd --reload".to_owned()]
+            }
+            Self::Iptables => ["iptables", "ip6tables"]
+                .map(|program| format!("{program} -I INPUT -p tcp --dport {port} -j ACCEPT"))
+                .into(),
+            Self::Nftables(chains) => {
+                let rule = |chain| format!("nft insert rule {chain} tcp dport {port} accept");
+                chains.iter().map(rule).collect()
+            }
+        }
     }
 
     fn commands(&self, Opening { from, traffic }: &Opening) -> Vec<String> {
