@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use netns_tests::netns::run_in;
+use netns_tests::three_nodes::VIP;
 use netns_tests::{Error, Result, Stamp, pause, wait_until};
 
 use super::chats::NGINX;
@@ -69,6 +70,24 @@ fn a_slow_restart_just_after_a_takeover_moves_nothing() -> Result {
 #[test]
 fn a_slow_restart_late_in_the_hook_moves_nothing() -> Result {
     slow_restart_moves_nothing("sleep 3; systemctl restart nginx")
+}
+
+#[test]
+fn without_a_hook_a_slow_restart_just_after_a_takeover_hands_over() -> Result {
+    let site = Site::with("restarts-in-turn", 2, NGINX, "")?;
+    let (holder, backup) = site.settle();
+    site.wait_for_connection()?;
+    prefix_start(&site, backup, SLOW_START);
+
+    // The loop of an operator reaches this host at the moment at which the address does.
+    site.machines[backup].sh(&format!(
+        "systemd-run sh -c 'until ip address | grep -qw {VIP}; do sleep 0.05; done; sleep 0.3; systemctl restart nginx'"
+    ));
+    move_to(&site, backup);
+    site.machines[holder]
+        .wait_until("vipctl events | grep -q 'restart of nginx.service takes too long'");
+    site.wait_holder(holder)?;
+    site.wait_for_connection().map(drop)
 }
 
 fn broken_restart_moves_the_address(before_start: &str) -> Result {

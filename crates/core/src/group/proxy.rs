@@ -1,9 +1,12 @@
 //! Tells the [supervisor of the proxy](crate::parts::proxy) about the group, and carries out its orders.
 
+use std::time::Duration;
+
 use vipd_data::event::check::CheckResult;
 use vipd_data::event::{Action, ProxyEvent};
 use vipd_data::message;
 use vipd_data::message::words::proxy_name;
+use vipd_formats::config::{Hook, On};
 use vipd_formats::types::Instant;
 
 use crate::parts::health::check::CheckState;
@@ -13,7 +16,17 @@ use crate::parts::proxy::{ProxySupervisor, ProxyUse};
 
 use super::Group;
 
+/// For this long after a takeover, a hook that has ended may still be the cause of a restart.
+const AFTER_TAKEOVER: Duration = Duration::from_secs(2);
+
 impl Group {
+    /// Whether this host has just taken the group, and has called this hook of its own for that.
+    pub(crate) fn has_just_called(&self, now: Instant, hook: &Hook) -> bool {
+        self.lifecycle.held_since().is_some_and(|at| now <= at + AFTER_TAKEOVER)
+            && hook.is_about(&self.config.name)
+            && hook.is_own_script_for(&[On::Active])
+    }
+
     /// Handles a new state of the proxy.
     pub(crate) fn proxy_changed(&mut self, now: Instant, event: &ProxyEvent, out: &mut Out<'_>) {
         let has_clients = self.has_clients();

@@ -297,6 +297,13 @@ impl Host {
         self.needs_refresh |= self.groups.len() != before;
     }
 
+    /// Whether a takeover has just called a hook here. Groups may share a unit, so any of them counts.
+    pub(crate) fn has_just_called_hook(&self, now: Instant) -> bool {
+        let Some(own) = self.config.nodes.get(self.me.index()) else { return false };
+        let mut hooks = self.config.hooks.iter().filter(|hook| own.is_among(&hook.nodes));
+        hooks.any(|hook| self.groups.values().any(|group| group.has_just_called(now, hook)))
+    }
+
     fn settings(&self, ix: usize, secrets: &Secrets) -> Settings {
         let mut config = self.config.groups[ix].clone();
         let own = self.config.nodes.get(self.me.index());

@@ -14,7 +14,7 @@ use vipd_data::event::range::{EVERY_GROUP, GroupRange, range_of, within};
 use vipd_data::event::reach::AgentAnswer;
 use vipd_data::event::{
     Action, AllDecisions, BootMemory, Event, Failure, FenceEvent, Flaws, ProbeEvent, ProxyEvent,
-    Resume, Secrets, Task,
+    Resume, Secrets, Task, UnitJob,
 };
 use vipd_data::message::{self, ResetReason};
 use vipd_data::status::Status;
@@ -688,6 +688,10 @@ impl Node {
         event: &ProxyEvent,
         out: &mut Vec<Action>,
     ) {
+        let follows_hook =
+            *event == ProxyEvent::Ordered(UnitJob::Restart) && self.host.has_just_called_hook(now);
+        let event = if follows_hook { &ProxyEvent::Ordered(UnitJob::RestartInHook) } else { event };
+
         self.host.with_group(id, out, |group, out| {
             group.proxy_changed(now, event, out);
             group.settle(now, out);

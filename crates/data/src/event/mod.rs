@@ -927,7 +927,7 @@ pub enum UnitJob {
     Stop,
     /// `systemctl restart`.
     Restart,
-    /// The same while a hook for `active` runs on this host.
+    /// The same while a hook for `active` runs on this host, or just after a takeover that has called one.
     RestartInHook,
     /// Without a job, the main process has ended as it does for a command of its own, such as `pg_ctl stop`.
     CleanExit,

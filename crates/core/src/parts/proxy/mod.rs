@@ -57,8 +57,6 @@ pub(crate) struct ProxySupervisor {
     runs_on: Option<String>,
     /// Until when this holder waits for that node to stop it.
     waits_until: Option<Instant>,
-    /// When this host took the group, while it holds it.
-    taken_at: Option<Instant>,
     /// When to decide again whether the hung proxy is restarted.
     hang_review_at: Option<Instant>,
     /// What all groups with this unit need from it, if there are several.
@@ -112,7 +110,6 @@ impl ProxySupervisor {
             down_since: None,
             runs_on: None,
             waits_until: None,
-            taken_at: None,
             hang_review_at: None,
             shared_use: ProxyUse::default(),
         }

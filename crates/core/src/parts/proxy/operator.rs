@@ -16,9 +16,6 @@ use crate::parts::health::proxy_checks::{LONGEST_REFUSAL, LONGEST_RESTART};
 use super::history::History;
 use super::{ProxySupervisor, REVIEW_INTERVAL, State};
 
-/// A restart that begins this soon after a takeover is taken for a consequence of it.
-const AFTER_TAKEOVER: Duration = Duration::from_secs(2);
-
 impl ProxySupervisor {
     pub(crate) fn is_stopped_by_operator(&self) -> bool {
         matches!(self.history, History::Stopped(_))
@@ -94,10 +91,9 @@ impl ProxySupervisor {
 
         // A proxy that has failed must run before it counts again.
         if self.is_fit() {
-            let is_just_taken = self.taken_at.is_some_and(|at| now <= at + AFTER_TAKEOVER);
             self.history = History::Restarting {
                 due_at: now + self.longest_restart(),
-                follows_takeover: job == UnitJob::RestartInHook || is_just_taken,
+                follows_takeover: job == UnitJob::RestartInHook,
             };
         }
         None

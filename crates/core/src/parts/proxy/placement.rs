@@ -71,8 +71,6 @@ impl ProxySupervisor {
 
     /// Decides whether the proxy should run on this host.
     pub(crate) fn follow_group(&mut self, lifecycle: &Lifecycle, addresses: &Addresses) {
-        self.taken_at = lifecycle.held_since();
-
         let may_start = lifecycle.is_active() && addresses.all_present() && !self.awaits_stop();
         let may_go_on = lifecycle.is_active() || !addresses.all_gone();
         let ends_with_group = lifecycle.is_stopping() && self.must_stop() && addresses.all_gone();
