@@ -39,7 +39,10 @@ const PURE: [&str; 5] =
 const LAYERS: &[(&str, &str)] = &[
     ("crates/formats/src", "types backoff reported wire config"),
     (CORE, "parts group host controllers report node"),
-    (LINUX, "system state net client process hook proxy check fence attach bgp container gate"),
+    (
+        LINUX,
+        "system state net client process nginx hook proxy check fence attach bgp container gate",
+    ),
     ("src", "cli api setup preflight daemon ctl bin"),
 ];
 

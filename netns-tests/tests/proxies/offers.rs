@@ -16,13 +16,13 @@ const SPREAD: Duration = Duration::from_secs(13);
 /// Two local servers that `app start PORT` and `app stop PORT` control, and a frontend that takes the backend
 /// from the name of the site.
 const HAPROXY: &str = r#"
-cat >/usr/local/bin/app <<'END'
+cat >/usr/bin/app <<'END'
 #!/bin/sh
 if [ $1 = stop ]; then exec systemctl stop app$2; fi
 echo "pid /run/app$2.pid; daemon off; events {} http { server { listen 127.0.0.1:$2; return 200; } }" >/etc/app$2.conf
 systemd-run -q -u app$2 nginx -c /etc/app$2.conf
 END
-chmod +x /usr/local/bin/app; app start 8000; app start 8001
+chmod +x /usr/bin/app; app start 8000; app start 8001
 cat >>/etc/haproxy/haproxy.cfg <<END
 frontend web
  bind :80

@@ -12,9 +12,9 @@ use vipd_data::progress::Listener;
 use vipd_data::status::Status;
 use vipd_formats::config::{Config, Group, Probe, Proxy, Run};
 use vipd_formats::types::Instant;
-use vipd_formats::wire::offer::{Listing, Sites};
+use vipd_formats::wire::offer::Listing;
 use vipd_linux::net::sockdiag;
-use vipd_linux::nginx::{self, SiteReader};
+use vipd_linux::nginx::SiteReader;
 use vipd_linux::system::cgroup::Cgroup;
 use vipd_linux::system::clock;
 
@@ -23,6 +23,8 @@ use super::shared::Shared;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The interval while a proxy starts or changes, or somebody keeps asking for the status.
 const SHORT_INTERVAL: Duration = Duration::from_secs(1);
+/// `systemctl reload nginx` returns up to this long before the old workers have given way.
+const RELOAD_TIME: Duration = Duration::from_secs(3);
 
 /// Lets `vipctl wait` see a reload of the proxy that came just before it.
 #[derive(Default)]
@@ -74,7 +76,11 @@ pub(crate) async fn follow_proxies(shared: Arc<Shared>) {
             if lister.listing != before {
                 shared.inbox.report(Event::Listing(lister.listing.clone())).await;
             }
-            shared.freshness.listed_at.send_replace(began);
+            if clock::now() >= lister.may_reload_until {
+                shared.freshness.listed_at.send_replace(began);
+            } else {
+                is_steady = false;
+            }
         }
 
         let is_wanted_sooner = async {
@@ -97,6 +103,8 @@ struct Lister {
     /// that has just failed.
     listing: Listing,
     nginx: SiteReader,
+    /// A file of nginx has just changed, so new workers may be about to start.
+    may_reload_until: Instant,
 }
 
 /// The other results of a listing.
@@ -153,12 +161,10 @@ impl Lister {
             if proxy.unit().is_some_and(|unit| Cgroup::of_unit(unit).is_err()) {
                 continue;
             }
-            let sites = match self.nginx.read(proxy) {
-                nginx::Sites::NoNginx => continue,
-                nginx::Sites::NotReported(why) => Sites { names: None, doubt: Some(why) },
-                nginx::Sites::Names(names) => Sites { names: Some(names), doubt: None },
-            };
+            let Some(sites) = self.nginx.read(proxy) else { continue };
             if self.listing.sites.get(name).is_none_or(|known| **known != sites) {
+                self.may_reload_until =
+                    clock::now() + if sites.doubt.is_some() { RELOAD_TIME } else { Duration::ZERO };
                 self.listing.sites.insert(name.to_owned(), Arc::new(sites));
             }
         }

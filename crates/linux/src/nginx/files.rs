@@ -25,6 +25,8 @@ const MAX_DEPTH: u8 = 8;
 pub(super) struct Reading {
     /// The file, link or directory that has changed last, and when, since the epoch.
     pub(super) newest: (Duration, PathBuf),
+    /// All files, links and directories whose times were taken.
+    pub(super) paths: BTreeSet<PathBuf>,
     /// Why the first file was left out, in words.
     pub(super) problem: Option<String>,
 }
@@ -198,10 +200,9 @@ impl Reader<'_> {
         }
     }
 
-    /// Takes the time of the inode, because `mv`, `cp -p` and `rsync` keep that of the content.
     fn note_time(&mut self, path: &Path, metadata: &Metadata) {
-        let time = Duration::from_secs(metadata.ctime().try_into().unwrap_or(0))
-            + Duration::from_nanos(metadata.ctime_nsec().try_into().unwrap_or(0));
+        self.reading.paths.insert(path.to_owned());
+        let time = changed_at(metadata);
         if time > self.reading.newest.0 {
             self.reading.newest = (time, path.to_owned());
         }
@@ -213,6 +214,22 @@ impl Reader<'_> {
             self.reading.problem = Some(format!("vipd cannot read {}: {why}", path.display()));
         }
     }
+}
+
+/// The time of the inode, because `mv`, `cp -p` and `rsync` keep that of the content.
+fn changed_at(metadata: &Metadata) -> Duration {
+    Duration::from_secs(metadata.ctime().try_into().unwrap_or(0))
+        + Duration::from_nanos(metadata.ctime_nsec().try_into().unwrap_or(0))
+}
+
+/// Whether a file, or the link to it, has changed or gone since `start`.
+pub(super) fn has_changed(path: &Path, start: Duration) -> bool {
+    let is_old = |metadata: Metadata| changed_at(&metadata) <= start;
+    let is_link_to_new_file = |own: &Metadata| {
+        own.is_symlink()
+            && fs::metadata(path).is_ok_and(|target| target.is_file() && !is_old(target))
+    };
+    !fs::symlink_metadata(path).is_ok_and(|own| !is_link_to_new_file(&own) && is_old(own))
 }
 
 /// Nothing, if the error says that a path does not exist.

@@ -7,11 +7,12 @@ mod files;
 mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use vipd_formats::config::{Product, Proxy, ProxyKind};
 use vipd_formats::types::Instant;
+use vipd_formats::wire::offer::Sites;
 
 use crate::system::clock;
 
@@ -19,17 +20,6 @@ pub use files::statements;
 
 /// After this time, what could not be read is tried again.
 const RETRY_TIME: Duration = Duration::from_mins(1);
-
-/// The sites of a proxy.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Sites {
-    /// The proxy is another program.
-    NoNginx,
-    /// They are unknown, for this reason.
-    NotReported(String),
-    /// The words of `server_name` in the servers of the block `http`.
-    Names(BTreeSet<String>),
-}
 
 /// Reads the sites of any number of proxies. It opens none of their files while their processes stay the
 /// same.
@@ -41,7 +31,7 @@ pub struct SiteReader {
 
 /// The last answer for a proxy.
 struct Known {
-    sites: Sites,
+    names: Result<BTreeSet<String>, String>,
     /// The processes that it was found for.
     candidates: BTreeSet<u32>,
     /// When it must be found again, even if they stay.
@@ -53,17 +43,21 @@ struct Known {
 struct Served {
     workers: BTreeSet<(u64, u32)>,
     names: BTreeSet<String>,
+    /// When they started, and where the names came from.
+    start: Duration,
+    paths: BTreeSet<PathBuf>,
 }
 
 impl SiteReader {
-    /// The sites that the running workers serve. It blocks, and belongs in `spawn_blocking`.
-    pub fn read(&mut self, proxy: &Proxy) -> Sites {
+    /// The sites that the running workers serve; `None` for another program. It blocks, and belongs in
+    /// `spawn_blocking`.
+    pub fn read(&mut self, proxy: &Proxy) -> Option<Sites> {
         if proxy.product() != Product::Nginx {
-            return Sites::NoNginx;
+            return None;
         }
         let candidates = match workers::candidates(&proxy.what) {
             Ok(candidates) => candidates,
-            Err(why) => return Sites::NotReported(why),
+            Err(why) => return Some(Sites { names: None, doubt: Some(why) }),
         };
 
         let key = match &proxy.what {
@@ -74,11 +68,24 @@ impl SiteReader {
             Some(known) if known.holds_for(&candidates) => known,
             old => Known::find(&proxy.what, candidates, old),
         };
-        self.known.entry(key).or_insert(known).sites.clone()
+        Some(self.known.entry(key).or_insert(known).sites())
     }
 }
 
 impl Known {
+    /// A changed file leaves the names as they are, but the next restart may serve others.
+    fn sites(&self) -> Sites {
+        let changed = self.served.as_ref().and_then(|Served { start, paths, .. }| {
+            paths.iter().find(|path| files::has_changed(path, *start))
+        });
+        match &self.names {
+            Ok(names) => {
+                Sites { names: Some(names.clone()), doubt: changed.map(|path| outdated(path)) }
+            }
+            Err(why) => Sites { names: None, doubt: Some(why.clone()) },
+        }
+    }
+
     fn holds_for(&self, candidates: &BTreeSet<u32>) -> bool {
         self.candidates == *candidates && self.expires.is_none_or(|end| clock::now() < end)
     }
@@ -95,20 +102,28 @@ impl Known {
             if let Some(served) = served.as_ref().filter(|s| !s.workers.is_disjoint(&workers.all)) {
                 return Ok(served.names.clone());
             }
-            let names = names_at(&workers.main_file, workers.start)?;
-            served = Some(Served { workers: workers.all, names: names.clone() });
+            let (names, paths) = names_at(&workers.main_file, workers.start)?;
+            served = Some(Served {
+                workers: workers.all,
+                names: names.clone(),
+                start: workers.start,
+                paths,
+            });
             Ok(names)
         });
 
         let lasts =
             if have_settled { names.is_err().then_some(RETRY_TIME) } else { Some(Duration::ZERO) };
-        let sites = names.map_or_else(Sites::NotReported, Sites::Names);
-        Self { sites, candidates, expires: lasts.map(|time| clock::now() + time), served }
+        Self { names, candidates, expires: lasts.map(|time| clock::now() + time), served }
     }
 }
 
-/// The names that the files had at `start`, a time since the epoch.
-fn names_at(main: &Path, start: Duration) -> Result<BTreeSet<String>, String> {
+fn outdated(path: &Path) -> String {
+    format!("{} has changed since nginx loaded its files", path.display())
+}
+
+/// The names that the files had at `start`, a time since the epoch, and the paths of those files.
+fn names_at(main: &Path, start: Duration) -> Result<(BTreeSet<String>, BTreeSet<PathBuf>), String> {
     // No site can come from a list of addresses in a `geo`, or from a password in a `location`.
     let may_have_sites =
         |blocks: &[String]| blocks.is_empty() || blocks == ["http"] || blocks == ["http", "server"];
@@ -125,16 +140,15 @@ fn names_at(main: &Path, start: Duration) -> Result<BTreeSet<String>, String> {
 
     let (changed, path) = reading.newest;
     if changed > start {
-        return Err(format!("{} has changed since nginx loaded its files", path.display()));
+        return Err(outdated(&path));
     }
-    reading.problem.map_or(Ok(names), Err)
+    reading.problem.map_or(Ok((names, reading.paths)), Err)
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
     use std::os::unix::fs::{MetadataExt as _, symlink};
-    use std::path::PathBuf;
 
     use super::*;
 
@@ -183,7 +197,7 @@ mod tests {
         }
 
         fn names(&self, start: Duration) -> Result<String, String> {
-            let names = names_at(&self.0.join("nginx.conf"), start)?;
+            let (names, _) = names_at(&self.0.join("nginx.conf"), start)?;
             Ok(Vec::from_iter(names).join(" "))
         }
     }
@@ -219,7 +233,12 @@ mod tests {
         for (n, change) in changes.iter().enumerate() {
             let tree = Tree::new("newer");
             let start = tree.now();
+            let (_, paths) = names_at(&tree.0.join("nginx.conf"), start).unwrap();
+            let has_any_changed = || paths.iter().any(|path| files::has_changed(path, start));
+            assert!(!has_any_changed(), "{n}");
+
             change(&tree.0).unwrap();
+            assert!(has_any_changed(), "{n}");
             assert!(tree.names(start).unwrap_err().contains("has changed"), "{n}");
             assert!(tree.names(tree.now()).is_ok(), "{n}");
         }
