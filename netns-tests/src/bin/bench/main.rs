@@ -5,6 +5,7 @@
 #![allow(clippy::print_stdout, reason = "the result is what it prints")]
 
 mod addresses;
+mod backends;
 mod bed;
 mod busy;
 mod checks;
@@ -62,7 +63,7 @@ struct Arguments {
     /// Measure only these programs or parts, separated by commas
     #[arg(long, value_delimiter = ',')]
     only: Vec<Only>,
-    /// Also measure the parts `interfaces`, `repairs`, `voters` and `checks`
+    /// Also measure the parts `interfaces`, `repairs`, `voters`, `checks` and `backends`
     #[arg(long)]
     all: bool,
     /// Instead, count the needless moves while all cores are busy for this time
@@ -110,6 +111,8 @@ enum Only {
     Voters,
     /// One host with hundreds of checks
     Checks,
+    /// A pair whose HAProxy has up to thousands of backends
+    Backends,
 }
 
 impl Arguments {
@@ -138,8 +141,13 @@ impl Arguments {
             Only::Groups,
             Only::Addresses,
         ];
-        let all =
-            usual.into_iter().chain([Only::Interfaces, Only::Repairs, Only::Voters, Only::Checks]);
+        let all = usual.into_iter().chain([
+            Only::Interfaces,
+            Only::Repairs,
+            Only::Voters,
+            Only::Checks,
+            Only::Backends,
+        ]);
         let named: Vec<Only> =
             all.clone().chain([Only::Power]).filter(|part| self.only.contains(part)).collect();
         if named.is_empty() {
@@ -202,6 +210,7 @@ fn measure(arguments: &Arguments) -> Vec<Result<Table>> {
             Only::Addresses => addresses::measure(&settings, faults, window, &progress),
             Only::Repairs => outages::of_repairs(&settings, faults, &progress),
             Only::Voters => voters::measure(window, &progress),
+            Only::Backends => backends::measure(window, &progress),
             Only::Checks => checks::measure(window, &progress),
             Only::Keepalived | Only::Vipd | Only::Lease => continue,
         });
