@@ -23,7 +23,7 @@ pub(super) fn story(proxy: Proxy, features: &[Feature], steps: &[(Disturbance, T
     Story { proxy, hosts: 2, features: features.to_vec(), steps: steps.to_vec() }
 }
 
-fn passes(story: &Story) -> Result {
+pub(super) fn passes(story: &Story) -> Result {
     passes_with(story, &[])
 }
 

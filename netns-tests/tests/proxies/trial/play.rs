@@ -124,7 +124,7 @@ impl Play<'_> {
             }
             self.send_load(disturbance);
             pause(DISTURBED_FOR);
-            if target == Target::Successor {
+            if matches!(target, Target::Successor | Target::Predecessor) {
                 self.move_if_safe();
             }
 
@@ -173,7 +173,7 @@ impl Play<'_> {
             (Disturbance::Load | Disturbance::Fill, _) | (_, Target::All) => {
                 backups_first.collect()
             }
-            (_, Target::Holder) => vec![holder],
+            (_, Target::Holder | Target::Predecessor) => vec![holder],
             (_, Target::Backup | Target::Successor) => vec![(holder + 1) % count],
         }
     }

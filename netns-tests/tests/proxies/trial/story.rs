@@ -151,6 +151,8 @@ pub(super) enum Target {
     Backup,
     /// A backup. Before the repair, the operator makes a planned move if vipd calls that safe.
     Successor,
+    /// The holder, followed by the same move.
+    Predecessor,
     /// The backups first, as the manual advises.
     All,
 }
@@ -228,6 +230,8 @@ impl Story {
                 *target == Target::Backup && disturbance.is_fault_of_one_host();
             if is_fault_of_backup && random.below(4) > 0 {
                 *target = Target::Successor;
+            } else if (*disturbance, *target) == (Disturbance::AddPort, Target::Holder) {
+                *target = Target::Predecessor;
             }
         }
     }

@@ -1,16 +1,16 @@
 //! Every fault that one host can have is put on a backup, before a planned move.
 
-use netns_tests::side_by_side;
+use netns_tests::{Result, side_by_side};
 
-use super::known::story;
-use super::story::Disturbance::{self, ClosePort, Hang, LoseApplication};
+use super::known::{passes, story};
+use super::story::Disturbance::{self, AddPort, ClosePort, Hang, LoseApplication};
 use super::story::Feature::{
-    AdminSocket, ApplicationCheck, LocalApplication, SideCheck, StagingServer, TwoFamilies,
-    TwoPorts, UncheckedServer,
+    AdminSocket, ApplicationCheck, LocalApplication, NamedAddresses, SideCheck, StagingServer,
+    TwoFamilies, TwoPorts, UncheckedServer,
 };
 use super::story::Proxy::{Haproxy, Nginx};
 use super::story::Story;
-use super::story::Target::Successor;
+use super::story::Target::{Predecessor, Successor};
 use super::try_or_report;
 
 const AT_ONCE: usize = 3;
@@ -40,4 +40,9 @@ fn no_fault_of_a_backup_is_called_safe_and_then_fails_clients() {
         failed.extend(broken.map(|(story, _)| story));
     }
     assert!(failed.is_empty(), "these stories broke a rule: {failed:#?}");
+}
+
+#[test]
+fn no_port_of_the_holder_alone_is_called_safe_and_then_fails_clients() -> Result {
+    passes(&story(Haproxy, &[NamedAddresses], &[(AddPort, Predecessor)]))
 }

@@ -8,6 +8,7 @@ use vipd_data::status::Ready;
 use vipd_formats::wire::offer::{Listing, Sites};
 use vipd_operations::verdict::State;
 
+use super::alerts::{MINUTE, NOTHING};
 use super::care::{PROGRESS, SOCKET, clusters, clusters_with};
 use super::events::Happening;
 use super::{S, Story};
@@ -136,4 +137,28 @@ fn one_lost_backend_is_found_among_thousands() {
                 .contains("the backend shop, unlike")
         );
     }
+}
+
+#[test]
+fn the_alert_for_an_absent_site_waits_ten_minutes() {
+    let [mut story, _] = Story::with_one_site();
+    story.receiver.received.clear();
+
+    story.lists(0, &[80], &["shop", "blog"]);
+    story.expect(9 * MINUTE, NOTHING);
+    assert!(story.expect(2 * MINUTE, ["WARNING"]).contains("lacks the site blog"));
+}
+
+#[test]
+fn the_loss_of_hundreds_of_backends_is_one_short_alert() {
+    let [mut story, _] = clusters("haproxy", SOCKET);
+    let sites: Vec<_> = (0..300).map(|n| format!("www.customer-{n}.example.com")).collect();
+    let sites: Vec<_> = sites.iter().map(String::as_str).collect();
+    story.nodes().for_each(|host| story.has_backends(host, &[&sites[..], &["app"]].concat(), &[]));
+    story.pass(20 * S);
+    story.receiver.received.clear();
+
+    story.has_backends(0, &["app"], &sites);
+    let alert = story.expect(MINUTE, ["WARNING"]);
+    assert!(alert.contains(" more") && alert.len() < 1000, "{alert}");
 }
