@@ -33,17 +33,21 @@ pub(crate) fn list_ports(inbox: &Inbox) {
     });
 }
 
-/// Tells the core if another machine opens a connection to an address of a group.
+/// Tells the core if another machine opens a connection to an address of a group, and if an open one is served.
 pub(crate) fn await_client(group: GroupId, address: SocketAddr, inbox: &Inbox) {
     const INTERVAL: Duration = Duration::from_millis(250);
 
-    let inbox = inbox.clone();
-    tokio::spawn(async move {
-        // Without an answer, the core believes the backups.
-        if let Ok(Found::Client) = find(move || NewClients::watch(address), INTERVAL).await {
-            inbox.report(Event::ClientProbe(ProbeEvent::NewClient(group, address.ip()))).await;
-        }
-    });
+    let tell_if = |begin: fn(SocketAddr) -> io::Result<NewClients>, test: Test, event| {
+        let inbox = inbox.clone();
+        tokio::spawn(async move {
+            // Without an answer, the core believes the backups.
+            if let Ok(Found::Client) = find(move || begin(address), test, INTERVAL).await {
+                inbox.report(Event::ClientProbe(event)).await;
+            }
+        });
+    };
+    tell_if(NewClients::watch, NewClients::has_any, ProbeEvent::NewClient(group, address.ip()));
+    tell_if(NewClients::watch_all, NewClients::serves_any, ProbeEvent::ServedClient(group, address.ip()));
 }
 
 /// Tells the core if another machine has or opens a connection to an address of a group.
@@ -53,7 +57,7 @@ pub(crate) fn find_client(group: GroupId, address: SocketAddr, inbox: &Inbox) {
     let inbox = inbox.clone();
     tokio::spawn(async move {
         // Without an answer, nothing proves that no client gets through.
-        let event = match find(move || NewClients::watch_all(address), INTERVAL).await {
+        let event = match find(move || NewClients::watch_all(address), NewClients::has_any, INTERVAL).await {
             Ok(Found::Client) | Err(_) => ProbeEvent::MayHaveClient(group, address.ip()),
             Ok(Found::ClientOfOtherPort) => ProbeEvent::ClientOfOtherPort(group, address.ip()),
             Ok(Found::Nobody) => return,
@@ -61,6 +65,9 @@ pub(crate) fn find_client(group: GroupId, address: SocketAddr, inbox: &Inbox) {
         inbox.report(Event::ClientProbe(event)).await;
     });
 }
+
+/// Whether a watch has found its client.
+type Test = fn(&mut NewClients) -> io::Result<bool>;
 
 enum Found {
     Client,
@@ -70,6 +77,7 @@ enum Found {
 
 async fn find(
     begin: impl FnOnce() -> io::Result<NewClients> + Send + 'static,
+    test: Test,
     interval: Duration,
 ) -> io::Result<Found> {
     let until = clock::now() + CLIENT_WATCH_TIME;
@@ -77,7 +85,7 @@ async fn find(
     while clock::now() < until {
         tokio::time::sleep(interval).await;
 
-        let poll = move || watch.has_any().map(|has_any| (!has_any).then_some(watch));
+        let poll = move || test(&mut watch).map(|has_any| (!has_any).then_some(watch));
         let Some(still_waiting) = spawn_blocking(poll).await?? else { return Ok(Found::Client) };
         watch = still_waiting;
     }

@@ -212,6 +212,8 @@ pub enum ProbeEvent {
     ProxyPorts(BTreeMap<String, Vec<u16>>),
     /// The result of an [`Action::AwaitClient`].
     NewClient(GroupId, IpAddr),
+    /// Another one: packets still pass on a connection that is open.
+    ServedClient(GroupId, IpAddr),
     /// The result of an [`Action::FindClient`].
     MayHaveClient(GroupId, IpAddr),
     /// The same, if the address has clients only on other ports.
@@ -579,7 +581,8 @@ pub enum Action {
     /// Count the connections that a draining host has left. Answered by [`DrainEvent::Counted`].
     CountConnections(CountRequest),
     /// Watch for [`CLIENT_WATCH_TIME`] whether another machine opens a connection to this address of a
-    /// group. Answered by [`ProbeEvent::NewClient`] if one does.
+    /// group. Answered by [`ProbeEvent::NewClient`] if one does, and by [`ProbeEvent::ServedClient`] if an
+    /// open one is in use.
     AwaitClient(GroupId, SocketAddr),
     /// The same, but a connection that is already open counts, too. Answered by
     /// [`ProbeEvent::MayHaveClient`] if there is one, or if the kernel does not say.

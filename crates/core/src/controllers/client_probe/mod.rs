@@ -41,8 +41,9 @@ use vipd_data::event::range::{EVERY_GROUP, GroupRange, within};
 use vipd_data::event::{Action, ProbeEvent};
 use vipd_data::message::{Outcome, Probe};
 use vipd_data::status::Standing;
+use vipd_data::status::answer::Answer;
 use vipd_formats::config;
-use vipd_formats::types::{GroupId, IfIndex, Instant, VoterIx};
+use vipd_formats::types::{GroupId, IfIndex, Instant, VoterIx, Voters};
 use vipd_formats::wire::peer::client_probe::{Finding, Presence, ProbeReport, Reach, Sighting};
 use vipd_formats::wire::peer::notice::Reply;
 use vipd_formats::wire::peer::{Entry, Message, Payload, name_hash};
@@ -50,6 +51,7 @@ use vipd_formats::wire::peer::{Entry, Message, Payload, name_hash};
 use crate::controllers::health::PeerHealth;
 use crate::controllers::holders::Holders;
 use crate::controllers::kernel::Kernel;
+use crate::group::Group;
 use crate::host::Host;
 use crate::parts::addresses::links::arp::ArpBudget;
 use crate::parts::health::fitness::PortEvidence;
@@ -181,6 +183,10 @@ impl ClientProbe {
             }
             ProbeEvent::NewClient(id, address) => {
                 self.groups.entry(id).and_modify(|probe| probe.reachability.record_client(address));
+                self.has_news = true;
+            }
+            ProbeEvent::ServedClient(id, address) => {
+                self.groups.entry(id).and_modify(|probe| probe.reachability.record_served(now, address));
                 self.has_news = true;
             }
             ProbeEvent::MayHaveClient(id, address) => {
@@ -370,7 +376,7 @@ impl ClientProbe {
             self.ask_holder(host, now, id, arp, out);
         }
 
-        let has_changed = self.update_limits(host, now, &footings, out);
+        let has_changed = self.update_limits(host, health, now, &footings, out);
         for sighting in self.groups.values().filter_map(|probe| probe.own_clients(host)) {
             tell_voters(host, sighting, out);
         }
@@ -587,6 +593,7 @@ impl ClientProbe {
     fn update_limits(
         &mut self,
         host: &mut Host,
+        health: &PeerHealth,
         now: Instant,
         footings: &BTreeMap<IfIndex, Footing>,
         out: &mut Vec<Action>,
@@ -605,6 +612,9 @@ impl ClientProbe {
                     port.is_some_and(|port| probe.comparison.is_closed_elsewhere(port));
                 situation.accepts_at_own_address =
                     port.and_then(|port| probe.comparison.reply(me, port)) == Some(Reply::Accepted);
+                situation.has_ready_backup = group.is_active()
+                    && all.iter().any(|seen| seen.sighting.finding.is_silent())
+                    && ready_backups(host, health, now, group) != Voters::NONE;
 
                 let mut limits = probe.reachability.update(now, (group, port), &all, &situation);
                 if let Some(address) =
@@ -646,6 +656,14 @@ fn tell_voters(host: &Host, sighting: Sighting, out: &mut Vec<Action>) {
     let voters = VoterIx::all().take(host.config().voters().count());
     let others = voters.filter(|to| *to != host.me() && host.config().has_channel());
     out.extend(others.map(|to| send(to, ProbeReport::Sighting(sighting))));
+}
+
+/// The nodes that could take a group from this host, and say that they are ready.
+fn ready_backups(host: &Host, health: &PeerHealth, now: Instant, group: &Group) -> Voters {
+    let is_ready = |node: &VoterIx| {
+        matches!(health.answer(now, *node, &group.config.name), Some((Answer::Yes, _)))
+    };
+    host.fit_successors(now, group).iter().filter(is_ready).collect()
 }
 
 /// Whether this host knows no holder of the group.

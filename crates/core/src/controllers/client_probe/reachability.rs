@@ -32,6 +32,8 @@ const REPORTED_AFTER: Duration = RETRY.saturating_mul(6);
 const CHECK_TIME: Duration = Duration::from_millis(1500);
 /// With each report a backup asks again. If it gets an answer, it says so within this time.
 const RETRACTION: Duration = Duration::from_millis(200);
+/// For how long open connections count as served after one of them was in use.
+const SERVED_FOR: Duration = Duration::from_secs(30);
 
 /// This host on the networks of a group.
 #[derive(Debug, Default)]
@@ -46,6 +48,8 @@ pub(super) struct Situation<'a> {
     pub(super) is_port_closed_elsewhere: bool,
     /// It accepts their connections at the own address of this host.
     pub(super) accepts_at_own_address: bool,
+    /// A backup misses an answer of this holder, and one is ready.
+    pub(super) has_ready_backup: bool,
 }
 
 /// The backups agreed that this host did not answer.
@@ -96,6 +100,10 @@ pub(super) struct Reachability {
     watched_until: Instant,
     /// The addresses that have had a new client since their port fell silent.
     with_clients: BTreeSet<IpAddr>,
+    /// Those whose open connections are still served since then, and until when that counts.
+    served: BTreeMap<IpAddr, Instant>,
+    /// The silent address, if it is one of them and no backup is ready.
+    kept: Option<IpAddr>,
     fault: Option<Fault>,
     /// When the last fault began, and how many came shortly before it.
     last_fault: Option<(Instant, u32)>,
@@ -119,8 +127,12 @@ impl Reachability {
         self.lacks_port && self.fault.is_none()
     }
 
-    /// An address whose port is silent only for the backups.
+    /// An address whose port is silent for the backups, but not for all clients.
     pub(super) fn open_to_clients(&self) -> Option<IpAddr> {
+        self.with_new_client().or(self.kept)
+    }
+
+    fn with_new_client(&self) -> Option<IpAddr> {
         self.silent.filter(|address| self.with_clients.contains(address))
     }
 
@@ -144,7 +156,7 @@ impl Reachability {
     /// Where to watch for a new client from now on. If the address has had none on the service's `port`, it
     /// matters whether it still gets those of any other, which is port 0.
     pub(super) fn take_watch(&mut self, now: Instant, port: u16) -> Option<SocketAddr> {
-        if now < self.watched_until || self.open_to_clients().is_some() {
+        if now < self.watched_until || self.with_new_client().is_some() {
             return None;
         }
 
@@ -157,6 +169,10 @@ impl Reachability {
 
     pub(super) fn record_client(&mut self, address: IpAddr) {
         self.with_clients.insert(address);
+    }
+
+    pub(super) fn record_served(&mut self, now: Instant, address: IpAddr) {
+        self.served.insert(address, now + SERVED_FOR);
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
@@ -192,8 +208,11 @@ impl Reachability {
         self.lacks_port = false;
         self.silent = None;
         self.unused = None;
+        self.kept = None;
+        self.served.retain(|_, until| now < *until);
         if !group.is_active() || reports::gets_further(sightings, Reach::Ip) {
             self.with_clients.clear();
+            self.served.clear();
             self.watched_until = now;
         }
 
@@ -269,6 +288,10 @@ impl Reachability {
                 |one: &Sighting| one.finding.is_silent() && one.reach >= Reach::Neighbour;
             let silent = all.find(lacks_answer);
             self.silent = silent.map(|one| one.address);
+
+            // A move would cut those connections, and their clients might fare worse afterwards.
+            let is_served = |address: &IpAddr| self.served.contains_key(address);
+            self.kept = self.silent.filter(|one| is_served(one) && !situation.has_ready_backup);
 
             let has_clients = self.used.keys().any(|address| group.addresses.has(*address));
             let is_unused = |one: &Sighting| {

@@ -9,7 +9,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use vipd_data::event::{Action, CLIENT_WATCH_TIME};
-use vipd_data::status::answer::Answer;
 use vipd_formats::types::{Instant, VoterIx};
 use vipd_formats::wire::peer::client_probe::Reach;
 use vipd_formats::wire::peer::name_hash;
@@ -20,7 +19,7 @@ use crate::host::Host;
 use crate::parts::question::INTERVAL;
 
 use super::reports::{self, LIFETIME};
-use super::{ClientProbe, MAX_SAMPLE, comparison, layout};
+use super::{ClientProbe, MAX_SAMPLE, comparison, layout, ready_backups};
 
 /// For how long everything must speak against the holder. The ports are asked again within this time.
 const CONFIRMED_AFTER: Duration = Duration::from_secs(5);
@@ -146,13 +145,10 @@ impl ClientProbe {
                 || group.health.may_be_overloaded()
                 || reports::gets_further(&sightings, Reach::Ip);
 
-            let is_better = |node: VoterIx| {
-                let answer = health.answer(now, node, &group.config.name);
-                let reply = probe.comparison.reply(name_hash(&host.voter_name(node)), port);
-                matches!(answer, Some((Answer::Yes, _))) && reply == Some(Reply::Accepted)
+            let accepts = |node: &VoterIx| {
+                probe.comparison.reply(name_hash(&host.voter_name(*node)), port) == Some(Reply::Accepted)
             };
-            let better: Vec<_> =
-                host.fit_successors(now, group).iter().filter(|node| is_better(*node)).collect();
+            let better: Vec<_> = ready_backups(host, health, now, group).iter().filter(accepts).collect();
             let listens = |node: &VoterIx| {
                 probe.comparison.has_port(name_hash(&host.voter_name(*node)), port)
             };

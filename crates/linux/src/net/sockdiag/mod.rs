@@ -39,11 +39,12 @@ const INODE_AT: usize = 68;
 /// The offset of `idiag_rqueue`, and that of the attributes which follow the structure.
 const UNREAD_AT: usize = 56;
 const ATTRIBUTES_AT: usize = 72;
-/// The attribute `INET_DIAG_INFO`, and the offsets of `tcpi_last_data_sent` and `tcpi_last_data_recv` in
-/// its `struct tcp_info`.
+/// The attribute `INET_DIAG_INFO`, and the offsets of `tcpi_last_data_sent`, `tcpi_last_data_recv` and
+/// `tcpi_last_ack_recv` in its `struct tcp_info`.
 const INFO: u16 = 2;
 const LAST_SENT_AT: usize = 44;
 const LAST_RECEIVED_AT: usize = 52;
+const LAST_ACKNOWLEDGED_AT: usize = 56;
 /// The offset of `idiag_ext` in a request, whose bits ask for attributes.
 const EXTENSIONS_AT: usize = 2;
 /// `INET_DIAG_REQ_BYTECODE`.

@@ -1,4 +1,4 @@
-//! Finds out whether other machines open connections to an address of this host.
+//! Finds out whether other machines open connections to an address of this host, or still use old ones.
 //!
 //! Most connections are too short to be in any list, so the kernel also reports each one that ends.
 
@@ -7,6 +7,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use netlink_packet_core::NLM_F_DUMP;
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
 use vipd_formats::config::Net;
 use vipd_formats::types::Instant;
@@ -16,7 +17,7 @@ use crate::net::netlink::socket::NetlinkSocket;
 use crate::net::{containers, local};
 use crate::system::clock;
 
-use super::{ATTRIBUTES_AT, CLIENT_MAY_WAIT, INFO, LAST_RECEIVED_AT, STATES, SockDiag, SocketId};
+use super::{ATTRIBUTES_AT, BY_FAMILY, CLIENT_MAY_WAIT, ESTABLISHED, EXTENSIONS_AT, ID, INFO, LAST_ACKNOWLEDGED_AT, LAST_RECEIVED_AT, STATES, Side, SockDiag, SocketId, bytecode, request_head};
 
 /// The bits of `SKNLGRP_INET_TCP_DESTROY` and `SKNLGRP_INET6_TCP_DESTROY`.
 const ENDED_CONNECTIONS: u32 = 0b101;
@@ -24,6 +25,8 @@ const ENDED_CONNECTIONS: u32 = 0b101;
 const RECEIVE_BUFFER: usize = 256 << 10;
 /// How long the kernel may take to list the connections.
 const LIMIT: Duration = Duration::from_secs(1);
+/// An acknowledgement counts if it is younger. A backup needs longer than that to miss an answer.
+const LATELY: Duration = Duration::from_secs(1);
 
 /// A watch over one address and port. Port 0 stands for any.
 #[derive(Debug)]
@@ -105,6 +108,29 @@ impl NewClients {
         self.has_other_ports
     }
 
+    /// Whether another machine has just acknowledged something on an open connection, on any port. That
+    /// shows that packets still pass in both directions.
+    ///
+    /// # Errors
+    /// The kernel refuses.
+    pub fn serves_any(&mut self) -> io::Result<bool> {
+        let ip = self.address.ip();
+        let (mut sock_diag, until) = (SockDiag::open(LIMIT)?, clock::now() + LIMIT);
+        let mut is_served = false;
+
+        // IPv6 sockets can also have IPv4 connections.
+        for family in ip.is_ipv4().then_some(libc::AF_INET).into_iter().chain([libc::AF_INET6]) {
+            let mut request = request_head(family, 1 << ESTABLISHED, &[0; ID]);
+            request[EXTENSIONS_AT] = 1 << (INFO - 1);
+            request.extend(bytecode(Side::Local, ip));
+            sock_diag.exchange((BY_FAMILY, NLM_F_DUMP, &request), until, |_, message| {
+                is_served |= read_age(message, LAST_ACKNOWLEDGED_AT)
+                    .is_some_and(|(socket, age)| age < LATELY && self.is_remote(socket.remote().ip()));
+            })?;
+        }
+        Ok(is_served)
+    }
+
     /// A listener has no remote address.
     fn is_remote(&self, ip: IpAddr) -> bool {
         let is_container = self.containers.iter().any(|network| network.contains(ip));
@@ -122,7 +148,12 @@ fn clients(address: IpAddr, states: u32) -> io::Result<Vec<(u16, SocketAddr)>> {
 
 /// The socket in the report of an ended connection, and how long ago that began or last received data.
 pub fn read_ended(message: &[u8]) -> Option<(SocketId, Duration)> {
+    read_age(message, LAST_RECEIVED_AT)
+}
+
+/// The socket in a report, and the time at this offset of its `struct tcp_info`.
+fn read_age(message: &[u8], offset: usize) -> Option<(SocketId, Duration)> {
     let info = attribute(message.get(ATTRIBUTES_AT..)?, INFO)?;
-    let silent_ms = u32_value(info.get(LAST_RECEIVED_AT..)?)?;
-    Some((SocketId::read(message)?, Duration::from_millis(silent_ms.into())))
+    let age_ms = u32_value(info.get(offset..)?)?;
+    Some((SocketId::read(message)?, Duration::from_millis(age_ms.into())))
 }
