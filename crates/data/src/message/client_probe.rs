@@ -237,6 +237,11 @@ pub fn never_reached(port: u16) -> String {
     format!("neither a client nor a backup has reached TCP port {port} since the takeover")
 }
 
+/// The same if the backups have not even found its address.
+pub fn never_found(address: IpAddr) -> String {
+    format!("nobody has reached {address} since the takeover: {}", missing(address, Reach::Nothing, None))
+}
+
 /// Why a backup counts itself as unfit.
 pub fn cut_off(interface: &str) -> String {
     format!("no other machine answers on {interface}, the clients' network")

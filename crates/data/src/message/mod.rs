@@ -28,7 +28,7 @@ mod voting;
 pub mod words;
 
 pub use client_probe::{
-    Outcome, Probe, client_fault, cut_off, never_reached, no_sighting, sighting,
+    Outcome, Probe, client_fault, cut_off, never_found, never_reached, no_sighting, sighting,
 };
 pub use daemon::{Applied, Clients, Disk, File, Hook, Host, Port, Power, hook_call};
 pub use drain::DrainSkipped;

@@ -169,6 +169,11 @@ impl WatchedAddress {
         self.any(|proven| proven.accepted)
     }
 
+    /// Whether a holder has ever answered ARP or neighbour discovery for it.
+    pub(super) fn was_found(&self) -> bool {
+        self.any(|proven| proven.neighbour)
+    }
+
     fn any(&self, has: impl Fn(Proven) -> bool) -> bool {
         self.proven.values().copied().any(has)
     }

@@ -99,6 +99,11 @@ impl Lookout {
         (best == Reply::Accepted || is_complete).then_some((self.holder?, best))
     }
 
+    /// Whether another host, as the holder, has ever answered ARP or neighbour discovery for this address.
+    pub(super) fn has_found(&self, ip: IpAddr) -> bool {
+        self.addresses.get(&ip).is_some_and(WatchedAddress::was_found)
+    }
+
     /// Whether an answer of the holder is overdue or missing.
     pub(super) fn has_doubt(&self) -> bool {
         self.has_late_answer() || self.sighting.is_some_and(|(seen, _)| seen.finding.is_silent())

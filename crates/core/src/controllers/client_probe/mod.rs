@@ -197,6 +197,7 @@ impl ClientProbe {
             }
             ProbeEvent::ClientOfOtherPort(id, address) => {
                 if let Some(probe) = self.groups.get_mut(&id) {
+                    probe.tenure.record_other_client();
                     probe.reachability.record_use(address, Use::OtherPorts);
                 }
             }

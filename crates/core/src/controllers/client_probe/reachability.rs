@@ -16,6 +16,7 @@ use crate::parts::health::fitness::{ClientFault, ClientLimits, Hold};
 use crate::parts::question::{INTERVAL, PATIENCE, RETRY};
 
 use super::reports::{self, Seen};
+use super::tenure::Unreached;
 
 /// For how long a host stays unfit after a fault, while another holder answers. Whether it is
 /// repaired cannot be seen without the address. The pause doubles with each relapse.
@@ -337,12 +338,14 @@ impl Reachability {
         self.begin_fault(now, found, loss.reach);
     }
 
-    /// Nobody has reached the service's port since this host took the group.
-    pub(super) fn give_way(&mut self, now: Instant, port: u16, since: Instant) {
+    /// Nobody has reached this host since it took the group.
+    pub(super) fn give_way(&mut self, now: Instant, what: Unreached, since: Instant) {
         if self.fault.is_none() {
-            let why = message::never_reached(port);
-            let found = ClientFault { why, standing: Standing::PortUnanswered, down_since: since };
-            self.begin_fault(now, found, Reach::Ip);
+            let (why, standing, reach) = match what {
+                Unreached::Port(port) => (message::never_reached(port), Standing::PortUnanswered, Reach::Ip),
+                Unreached::Address(ip) => (message::never_found(ip), Standing::CutOff, Reach::Nothing),
+            };
+            self.begin_fault(now, ClientFault { why, standing, down_since: since }, reach);
         }
     }
 
