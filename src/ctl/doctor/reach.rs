@@ -64,7 +64,7 @@ async fn clients(config: &Config, status: &Status) -> Vec<Diagnosis> {
         }
         // With `client-probe = false`, backups cannot reach the address in the way that clients do.
         config.groups.iter().find(|g| g.name == group.name && (g.client_probe || g.is_routed()))?;
-        let port = config.client_port(&group.name)?;
+        let port = config.checked_port(&group.name)?;
         let addresses = group.addresses.iter().filter_map(|a| a.address.split('/').next());
         let mut addresses = addresses.filter_map(|ip| ip.parse::<IpAddr>().ok());
         let ip = addresses.find(|ip| !is_link_local(*ip))?;

@@ -327,11 +327,6 @@ impl Config {
     pub fn probes(&self, group: &super::Group) -> bool {
         group.client_probe && self.nodes.len() + group.routers.len() > 1
     }
-
-    /// The port that the clients of a group use: that of its first check that connects as they do.
-    pub fn client_port(&self, group: &str) -> Option<u16> {
-        self.checks_of(group).find_map(|check| check.what.client_port())
-    }
 }
 
 impl From<Lease> for LeaseTimes {

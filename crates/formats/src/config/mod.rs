@@ -32,6 +32,7 @@ pub mod times;
 mod value;
 mod virtual_mac;
 mod walk;
+mod watched_port;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -71,6 +72,7 @@ pub use sections::tls::{Identity, TlsClient, Trust};
 pub use sections::watchdog::Watchdog;
 pub use sections::{check::Subject, fence::TICK};
 pub use virtual_mac::VirtualMac;
+pub use watched_port::{PortKind, WatchedPort};
 
 /// The maximum size of a file, in bytes.
 const LONGEST: usize = 4 << 20;

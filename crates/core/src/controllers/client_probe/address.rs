@@ -109,8 +109,18 @@ pub(super) struct Target<'a> {
     pub(super) ip: IpAddr,
     pub(super) ports: &'a Ports,
     pub(super) holder: u64,
-    /// Whether a refusal on the service's port is no answer.
-    pub(super) must_accept: bool,
+    pub(super) refusal: Refusal,
+}
+
+/// What it means if the holder refuses on the service's port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Refusal {
+    /// It is an answer like any other. The holder's checks report a service that does not run.
+    Answer,
+    /// It is no answer.
+    Missing,
+    /// The same, and it is certain that clients are refused, even if this holder has never accepted.
+    Outage,
 }
 
 impl WatchedAddress {
@@ -306,7 +316,7 @@ impl WatchedAddress {
 
                 asked.service = if is_accepted {
                     ServiceAnswer::Accepted
-                } else if is_service && target.must_accept {
+                } else if is_service && target.refusal >= Refusal::Missing {
                     ServiceAnswer::Refused
                 } else {
                     ServiceAnswer::Other
@@ -357,7 +367,8 @@ impl WatchedAddress {
         } else if echo.is_answered() || self.refuses() {
             // A port that never was open to this host may well be open to the clients.
             let is_expected = self.refuses() || self.has_accepted();
-            (if is_expected { silent(proven.accepted) } else { Finding::Answered }, Reach::Ip)
+            let is_lost = proven.accepted || (self.refuses() && target.refusal == Refusal::Outage);
+            (if is_expected { silent(is_lost) } else { Finding::Answered }, Reach::Ip)
         } else {
             // So may an address on a host that answers no ping at all.
             let is_expected = self.any(Proven::ip) || network.answers_ping(target);

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use vipd_data::event::Action;
-use vipd_formats::config::{Probe, Run};
+use vipd_formats::config::{PortKind, Run};
 use vipd_formats::types::{Instant, VoterIx, Voters};
 use vipd_formats::wire::client_probe::Answer;
 use vipd_formats::wire::peer::fact::Fact;
@@ -129,6 +129,11 @@ impl Comparison {
     /// Whether the proxy of another node listens for clients on this port.
     pub(super) fn has_port(&self, node: u64, port: u16) -> bool {
         self.other_ports.get(&node).is_some_and(|ports| ports.contains(&port))
+    }
+
+    /// Whether the proxy of any node does.
+    pub(super) fn is_offered(&self, port: u16) -> bool {
+        self.has_own_port(port) || self.other_ports.values().any(|ports| ports.contains(&port))
     }
 
     /// The ports to compare: that of the service, and the lowest ones that any proxy has. One that the file
@@ -315,9 +320,14 @@ fn ports_entry(group: u64, node: u64, found: impl Iterator<Item = (u16, Reply)>)
 
 /// The port that a `progress` check names as that of the clients.
 pub(super) fn named_port(host: &Host, group: &Group) -> Option<u16> {
-    let mut checks = host.config().checks_of(&group.config.name);
-    let first = checks.find(|check| check.what.client_port().is_some())?;
-    first.what.client_port().filter(|_| matches!(first.what, Probe::Progress(_)))
+    let watched = host.config().watched_port(&group.config.name)?;
+    (watched.kind == PortKind::Named).then_some(watched.port)
+}
+
+/// The watched port, unless its program may serve only the loopback address.
+pub(super) fn expected_port(host: &Host, group: &Group) -> Option<u16> {
+    let watched = host.config().watched_port(&group.config.name)?;
+    (watched.kind != PortKind::Checked).then_some(watched.port)
 }
 
 impl GroupProbe {
@@ -384,7 +394,7 @@ impl ClientProbe {
                 |hash: u64| host.config().nodes.iter().any(|n| name_hash(&n.name) == hash);
             comparison.other_ports.retain(|node, _| is_node(*node));
             let holder = host.active_node(now, group).map(|name| name_hash(&name));
-            let ports = comparison.all_ports(probe.lookout.port(), named_port(host, group));
+            let ports = comparison.all_ports(probe.lookout.port(), expected_port(host, group));
 
             let has_fault =
                 |node: &VoterIx| health.trouble(now, *node, &group.config.name).is_some();

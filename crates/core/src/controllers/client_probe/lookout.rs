@@ -15,7 +15,7 @@ use crate::parts::pair::HolderAnswer;
 use crate::parts::question::RETRY;
 
 use super::Networks;
-use super::address::{Target, WatchedAddress};
+use super::address::{Refusal, Target, WatchedAddress};
 use super::ports::Ports;
 use super::reports::Seen;
 
@@ -30,8 +30,8 @@ pub(super) struct Lookout {
     first: Option<IpAddr>,
     /// The address of the service in each family.
     of_service: [Option<IpAddr>; 2],
-    /// Whether those two must accept on the service's port. Further ones may have other services.
-    must_accept: bool,
+    /// What it means if those two refuse. Further ones may have other services.
+    refusal: Refusal,
     addresses: BTreeMap<IpAddr, WatchedAddress>,
     /// Those whose silence the holder puts up with, because they have no clients. They must not hide another.
     unused: BTreeSet<IpAddr>,
@@ -54,7 +54,7 @@ impl Lookout {
             holder: None,
             first: None,
             of_service: [None; 2],
-            must_accept: false,
+            refusal: Refusal::Answer,
             addresses: BTreeMap::new(),
             unused: BTreeSet::new(),
             sample: Vec::new(),
@@ -136,12 +136,17 @@ impl Lookout {
         }
     }
 
-    pub(super) fn set_must_accept(&mut self, must_accept: bool) {
-        self.must_accept = must_accept;
+    pub(super) fn set_refusal(&mut self, refusal: Refusal) {
+        self.refusal = refusal;
     }
 
-    fn must_accept(&self, ip: IpAddr) -> bool {
-        self.must_accept && self.of_service.contains(&Some(ip))
+    fn refusal(&self, ip: IpAddr) -> Refusal {
+        if self.of_service.contains(&Some(ip)) { self.refusal } else { Refusal::Answer }
+    }
+
+    /// Whether a holder has ever accepted on the service's port.
+    pub(super) fn has_accepted(&self) -> bool {
+        self.addresses.values().any(WatchedAddress::has_accepted)
     }
 
     /// The first address of this family on which the service's port has ever accepted, or else the first.
@@ -166,7 +171,7 @@ impl Lookout {
             self.sample.clear();
             self.unused.clear();
             self.sighting = None;
-            self.must_accept = false;
+            self.refusal = Refusal::Answer;
         }
         is_new
     }
@@ -224,7 +229,7 @@ impl Lookout {
                 continue;
             };
             let target =
-                Target { ip, ports: &self.ports, holder, must_accept: self.must_accept(ip) };
+                Target { ip, ports: &self.ports, holder, refusal: self.refusal(ip) };
             let address = self.addresses.entry(ip).or_default();
             address.ask(now, target, network, is_round, arp, out);
             if address.is_in_doubt() {
@@ -279,12 +284,12 @@ impl Lookout {
         if let Answer::Accepted(port) | Answer::Refused(port) = answer {
             self.ports.answered(port);
         }
-        let must_accept = self.must_accept(ip);
+        let refusal = self.refusal(ip);
         if let Some(holder) = self.holder
             && let Some(network) = networks.get(&asked_on)
             && let Some(address) = self.addresses.get_mut(&ip)
         {
-            let target = Target { ip, ports: &self.ports, holder, must_accept };
+            let target = Target { ip, ports: &self.ports, holder, refusal };
             self.has_news |= address.answer(target, network, answer, out);
         }
     }

@@ -42,7 +42,7 @@ use vipd_data::event::{Action, ProbeEvent};
 use vipd_data::message::{Outcome, Probe};
 use vipd_data::status::Standing;
 use vipd_data::status::answer::Answer;
-use vipd_formats::config;
+use vipd_formats::config::{PortKind, WatchedPort};
 use vipd_formats::types::{GroupId, IfIndex, Instant, VoterIx, Voters};
 use vipd_formats::wire::peer::client_probe::{Finding, Presence, ProbeReport, Reach, Sighting};
 use vipd_formats::wire::peer::notice::Reply;
@@ -58,6 +58,7 @@ use crate::parts::health::fitness::PortEvidence;
 use crate::parts::pair::Surroundings;
 use crate::parts::question::{INTERVAL, RETRY};
 
+use address::Refusal;
 use comparison::Comparison;
 use layout::Footing;
 use lookout::Lookout;
@@ -102,6 +103,21 @@ struct GroupProbe {
 }
 
 impl GroupProbe {
+    /// What it means if a holder whose service runs refuses on its port.
+    fn refusal(&self, WatchedPort { port, kind, .. }: WatchedPort<'_>, holder: u64) -> Refusal {
+        let accepts_at_own_address = self.comparison.reply(holder, port) == Some(Reply::Accepted);
+        let is_for_clients = || self.comparison.is_offered(port) || self.lookout.has_accepted();
+
+        match kind {
+            _ if self.comparison.has_port(holder, port) => Refusal::Missing,
+            PortKind::Named => Refusal::Missing,
+            PortKind::NameServer if accepts_at_own_address => Refusal::Missing,
+            // No other host may serve, so nothing will show whether it would do better.
+            PortKind::Database if accepts_at_own_address && is_for_clients() => Refusal::Outage,
+            PortKind::Checked | PortKind::NameServer | PortKind::Database => Refusal::Answer,
+        }
+    }
+
     /// The sighting with which a holder contradicts the backups. It reaches the port if new clients do, and
     /// only IP if no client needs that port.
     fn own_clients(&self, host: &Host) -> Option<Sighting> {
@@ -434,26 +450,21 @@ impl ClientProbe {
         layout::plan(&mut self.networks, (host, kernel), now, &interfaces);
     }
 
-    /// Decides for each group whether the holder must accept on the service's port. It must if it says
-    /// that its proxy listens there. Otherwise its own checks report the closed port.
+    /// Decides for each group what it means if the holder refuses on the service's port.
     fn review_refusals(&mut self, host: &Host, health: &PeerHealth, now: Instant) {
         for (id, probe) in &mut self.groups {
             let Some(group) = host.groups().get(id) else { continue };
             let name = &group.config.name;
-            let check = host.config().checks_of(name).find(|c| c.what.client_port().is_some());
-            let holder = host.active_node(now, group);
 
-            let mut must_accept = false;
-            if let (Some(check), Some(port)) = (check, probe.lookout.port())
-                && let Some(holder) = holder
+            let mut refusal = Refusal::Answer;
+            if let Some(watched) = host.config().watched_port(name)
+                && let Some(holder) = host.active_node(now, group)
                 && let Some(node) = host.node_ix(Some(&holder))
+                && health.passes(now, node, name, &watched.check.name)
             {
-                // Any other check may ask a program that serves only the loopback address.
-                let is_for_clients = matches!(check.what, config::Probe::Progress(_))
-                    || probe.comparison.has_port(name_hash(&holder), port);
-                must_accept = is_for_clients && health.passes(now, node, name, &check.name);
+                refusal = probe.refusal(watched, name_hash(&holder));
             }
-            probe.lookout.set_must_accept(must_accept);
+            probe.lookout.set_refusal(refusal);
         }
     }
 

@@ -176,7 +176,7 @@ impl ClientProbe {
             // Any other check may ask a program that serves only the loopback address.
             let is_for_clients = |port: &u16| {
                 probe.comparison.has_own_port(*port)
-                    || comparison::named_port(host, group).is_some()
+                    || comparison::expected_port(host, group).is_some()
             };
             let port = probe.lookout.port().filter(is_for_clients);
             let addresses: Vec<_> = layout::addresses(host, *id).map(|(ip, _)| ip).collect();

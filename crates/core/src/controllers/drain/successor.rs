@@ -127,7 +127,7 @@ impl Drain {
     }
 
     fn send_test_frames(&self, tested: &[IpAddr], addresses: &[DrainAddress], step: &mut Step<'_>) {
-        let port = step.host.config().client_port(&self.group_name).unwrap_or(USUAL_PORT);
+        let port = step.host.config().checked_port(&self.group_name).unwrap_or(USUAL_PORT);
         for address in addresses.iter().filter(|address| tested.contains(&address.ip)) {
             let Some(way) = address.forward else { continue };
             let token = token(self.id, step.host.name(), address.ip);
