@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use vipd_formats::wire::peer::client_probe::{Finding, Reach, Sighting};
+use vipd_formats::wire::peer::client_probe::{ClosedAddress, Finding, Reach, Sighting};
 use vipd_formats::wire::peer::notice::Reply;
 
 use super::{Name, Words, error, info, warn};
@@ -30,6 +30,12 @@ pub enum Probe<'a> {
         reply: Reply,
         open_on: &'a str,
         holds: bool,
+    },
+    /// The watched port is closed on one address of the holder, or in one family.
+    AddressClosed {
+        holder: &'a str,
+        closed: ClosedAddress,
+        port: u16,
     },
     InDoubt,
     Unheard {
@@ -75,6 +81,9 @@ impl From<Probe<'_>> for Words {
             Probe::PortsClosed { node, ports, reply, open_on, holds } => {
                 ports_closed(node, &ports, reply, open_on, holds).about(node)
             }
+            Probe::AddressClosed { holder, closed, port } => {
+                address_closed(holder, closed, port).about(holder).subject(&port.to_string())
+            }
             Probe::InDoubt => info(
                 Name::PreemptionWaits,
                 "this host does not take the addresses back by itself, because they did not answer \
@@ -105,6 +114,29 @@ fn ports_closed(node: &str, ports: &[u16], reply: Reply, open_on: &str, holds: b
         format!("Compare the {suspect} of {node} with that of {open_on}"),
     )
     .subject(&ports.join(" "))
+}
+
+fn address_closed(holder: &str, closed: ClosedAddress, port: u16) -> Words {
+    let address = closed.address;
+    if closed.refuses {
+        return warn(
+            Name::PortClosed,
+            format!("{address} on {holder} refuses connections to TCP port {port}, which it used to accept"),
+            "The clients of that address get errors, and nothing moves",
+            format!(
+                "Let the proxy on {holder} listen there again. If that service has ended, restart vipd on \
+                 the backups"
+            ),
+        );
+    }
+
+    let (silent, open) = if address.is_ipv4() { ("IPv4", "IPv6") } else { ("IPv6", "IPv4") };
+    warn(
+        Name::PortClosed,
+        format!("{address} on {holder} does not answer on TCP port {port}, which is open over {open}"),
+        format!("{silent} clients probably cannot connect, and nothing moves"),
+        format!("Open that port for {silent} in the firewall of {holder}, also for the other hosts"),
+    )
 }
 
 fn unanswered(

@@ -18,6 +18,10 @@ use super::ports::Ports;
 /// A question that no holder has ever answered is asked only in one of so many rounds, because a
 /// firewall may log it.
 const RARELY: u32 = 300;
+/// The same while a warning waits for its answer.
+const SOON: u32 = 10;
+/// After so many refusals in a row, it is no reload of the proxy.
+const REFUSALS: u8 = 5;
 /// The service's port counts as open to this host once it has accepted so many questions in a row. A rate
 /// limit such as `ufw limit` lets five pass, and its silence says nothing about other clients.
 const PROOF: u8 = 8;
@@ -49,6 +53,8 @@ struct Questions {
     tcp: Question,
     /// How often in a row the service's port has accepted, until that is proven.
     accepted: u8,
+    /// How often in a row it has refused.
+    refused: u8,
     /// How many questions have followed an answer at once, to get that proof soon.
     hurried: u8,
     service: ServiceAnswer,
@@ -110,6 +116,8 @@ pub(super) struct Target<'a> {
     pub(super) ports: &'a Ports,
     pub(super) holder: u64,
     pub(super) refusal: Refusal,
+    /// A warning says that the service's port is closed.
+    pub(super) is_missed: bool,
 }
 
 /// What it means if the holder refuses on the service's port.
@@ -179,6 +187,22 @@ impl WatchedAddress {
         self.any(|proven| proven.accepted)
     }
 
+    /// Whether that port is open on this holder, without a limit on connections.
+    pub(super) fn is_open_on(&self, holder: u64) -> bool {
+        let is_proven = self.proven.get(&holder).is_some_and(|proven| proven.accepted);
+        is_proven && self.accepts() && self.asked.tcp.is_answered()
+    }
+
+    /// Whether it keeps refusing although it has accepted, and the finding does not say so.
+    pub(super) fn has_closed(&self) -> bool {
+        self.asked.refused >= REFUSALS && self.has_accepted() && !self.asked.is_silent
+    }
+
+    /// Whether it has never replied on this holder, and the finding does not say so.
+    pub(super) fn is_shut(&self) -> bool {
+        self.reply() == Some(Reply::Nothing) && !self.asked.is_silent
+    }
+
     /// Whether a holder has ever answered ARP or neighbour discovery for it.
     pub(super) fn was_found(&self) -> bool {
         self.any(|proven| proven.neighbour)
@@ -199,7 +223,8 @@ impl WatchedAddress {
         out: &mut Vec<Action>,
     ) {
         let is_round = is_round || self.is_confirming();
-        let is_worthwhile = self.asked.rounds.is_multiple_of(RARELY) || self.asked.is_silent;
+        let period = if target.is_missed { SOON } else { RARELY };
+        let is_worthwhile = self.asked.rounds.is_multiple_of(period) || self.asked.is_silent;
         let echoes = self.any(|p| p.echo);
         let connects = self.any(|p| p.tcp);
         self.ask_neighbour(now, target, network, is_round, arp, out);
@@ -307,6 +332,7 @@ impl WatchedAddress {
                 if is_service {
                     let reply = if is_accepted { Reply::Accepted } else { Reply::Refused };
                     asked.reply = asked.reply.max(Some(reply));
+                    asked.refused = if is_accepted { 0 } else { asked.refused.saturating_add(1) };
                 }
 
                 let in_a_row = if asked.tcp.is_late() { 1 } else { asked.accepted + 1 };

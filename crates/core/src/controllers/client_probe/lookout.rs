@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use vipd_data::event::Action;
-use vipd_formats::types::{Family, IfIndex, Instant};
+use vipd_formats::types::{Family, IfIndex, Instant, is_link_local};
 use vipd_formats::wire::client_probe::Answer;
-use vipd_formats::wire::peer::client_probe::{Finding, Reach, Sighting};
+use vipd_formats::wire::peer::client_probe::{ClosedAddress, Finding, Reach, Sighting};
 use vipd_formats::wire::peer::notice::Reply;
 
 use crate::host::Host;
@@ -44,6 +44,8 @@ pub(super) struct Lookout {
     has_news: bool,
     /// What this host found last, and since when.
     sighting: Option<(Sighting, Instant)>,
+    /// An address whose port is closed although the sighting does not say so, and since when.
+    closed: Option<(ClosedAddress, Instant)>,
 }
 
 impl Lookout {
@@ -62,6 +64,7 @@ impl Lookout {
             asked_at: Instant::BOOT,
             has_news: false,
             sighting: None,
+            closed: None,
         }
     }
 
@@ -144,6 +147,38 @@ impl Lookout {
         if self.of_service.contains(&Some(ip)) { self.refusal } else { Refusal::Answer }
     }
 
+    pub(super) fn closed(&self) -> Option<(ClosedAddress, Instant)> {
+        self.closed
+    }
+
+    /// Looks for an address on which clients get errors while the service runs. `is_offered`: the holder says
+    /// that it listens on the service's port for clients.
+    pub(super) fn review_closed(&mut self, now: Instant, is_running: bool, is_offered: bool) {
+        let found = self.holder.filter(|_| is_running).and_then(|holder| {
+            let refusing = self.addresses.iter().find(|(_, address)| address.has_closed());
+            let silent = || self.shut_family(holder).filter(|_| is_offered);
+            let address = refusing.map(|(ip, _)| *ip).or_else(silent)?;
+            Some(ClosedAddress { group: self.group, holder, address, refuses: refusing.is_some() })
+        });
+
+        let same = self.closed.filter(|(before, _)| Some(*before) == found);
+        self.closed = same.or(found.map(|closed| (closed, now)));
+    }
+
+    /// An address of a family in which the service's port is silent, while it is open in the other one.
+    fn shut_family(&self, holder: u64) -> Option<IpAddr> {
+        let all = self.addresses.iter().filter(|(ip, _)| !is_link_local(**ip));
+        let (open, _) = all.clone().find(|(_, address)| address.is_open_on(holder))?;
+
+        let mut others = all.filter(|(ip, _)| Family::of(**ip) != Family::of(*open));
+        let (first, _) = others.clone().next()?;
+        others.all(|(_, address)| address.is_shut()).then_some(*first)
+    }
+
+    fn is_missed(&self, ip: IpAddr) -> bool {
+        self.closed.is_some_and(|(closed, _)| Family::of(closed.address) == Family::of(ip))
+    }
+
     /// Whether a holder has ever accepted on the service's port.
     pub(super) fn has_accepted(&self) -> bool {
         self.addresses.values().any(WatchedAddress::has_accepted)
@@ -171,6 +206,7 @@ impl Lookout {
             self.sample.clear();
             self.unused.clear();
             self.sighting = None;
+            self.closed = None;
             self.refusal = Refusal::Answer;
         }
         is_new
@@ -228,8 +264,8 @@ impl Lookout {
                 self.addresses.entry(ip).and_modify(WatchedAddress::holder_changed);
                 continue;
             };
-            let target =
-                Target { ip, ports: &self.ports, holder, refusal: self.refusal(ip) };
+            let (refusal, is_missed) = (self.refusal(ip), self.is_missed(ip));
+            let target = Target { ip, ports: &self.ports, holder, refusal, is_missed };
             let address = self.addresses.entry(ip).or_default();
             address.ask(now, target, network, is_round, arp, out);
             if address.is_in_doubt() {
@@ -284,12 +320,12 @@ impl Lookout {
         if let Answer::Accepted(port) | Answer::Refused(port) = answer {
             self.ports.answered(port);
         }
-        let refusal = self.refusal(ip);
+        let (refusal, is_missed) = (self.refusal(ip), self.is_missed(ip));
         if let Some(holder) = self.holder
             && let Some(network) = networks.get(&asked_on)
             && let Some(address) = self.addresses.get_mut(&ip)
         {
-            let target = Target { ip, ports: &self.ports, holder, refusal };
+            let target = Target { ip, ports: &self.ports, holder, refusal, is_missed };
             self.has_news |= address.answer(target, network, answer, out);
         }
     }

@@ -380,7 +380,7 @@ impl ClientProbe {
         if is_round {
             self.begin_round(host, kernel, now);
             self.compare_ports(host, health, now, out);
-            self.review_refusals(host, health, now);
+            self.review_refusals(host, health, now, out);
             self.review_tenures(host, health, now, out);
         }
         let footings = self.ask_machines((host, kernel), now, is_round, arp, out);
@@ -395,7 +395,7 @@ impl ClientProbe {
 
         let has_changed = self.update_limits(host, health, now, &footings, out);
         for sighting in self.groups.values().filter_map(|probe| probe.own_clients(host)) {
-            tell_voters(host, sighting, out);
+            tell_voters(host, ProbeReport::Sighting(sighting), out);
         }
         self.schedule();
         self.update_surroundings(host, now) || has_changed
@@ -450,21 +450,28 @@ impl ClientProbe {
         layout::plan(&mut self.networks, (host, kernel), now, &interfaces);
     }
 
-    /// Decides for each group what it means if the holder refuses on the service's port.
-    fn review_refusals(&mut self, host: &Host, health: &PeerHealth, now: Instant) {
+    /// Decides for each group what it means if the holder refuses on the service's port, and tells all hosts
+    /// of an address on which that port is closed.
+    fn review_refusals(&mut self, host: &Host, health: &PeerHealth, now: Instant, out: &mut Vec<Action>) {
         for (id, probe) in &mut self.groups {
             let Some(group) = host.groups().get(id) else { continue };
             let name = &group.config.name;
 
-            let mut refusal = Refusal::Answer;
+            let (mut refusal, mut is_offered) = (None, false);
             if let Some(watched) = host.config().watched_port(name)
                 && let Some(holder) = host.active_node(now, group)
                 && let Some(node) = host.node_ix(Some(&holder))
                 && health.passes(now, node, name, &watched.check.name)
             {
-                refusal = probe.refusal(watched, name_hash(&holder));
+                refusal = Some(probe.refusal(watched, name_hash(&holder)));
+                is_offered = probe.comparison.has_port(name_hash(&holder), watched.port);
             }
-            probe.lookout.set_refusal(refusal);
+            probe.lookout.set_refusal(refusal.unwrap_or(Refusal::Answer));
+
+            probe.lookout.review_closed(now, refusal.is_some(), is_offered);
+            if let Some((closed, _)) = probe.lookout.closed() {
+                tell_voters(host, ProbeReport::Closed(closed), out);
+            }
         }
     }
 
@@ -580,7 +587,7 @@ impl ClientProbe {
         let (Some(holder), Some(own)) = (holder, lookout.own(host, now)) else { return };
         let is_silent = own.sighting.finding.is_silent();
         if is_round || is_new || is_silent {
-            tell_voters(host, own.sighting, out);
+            tell_voters(host, ProbeReport::Sighting(own.sighting), out);
         }
         let rest =
             host.config().patience(&group.config).saturating_sub(crate::parts::question::PATIENCE);
@@ -664,10 +671,10 @@ impl ClientProbe {
 }
 
 /// A witness shows it in its status.
-fn tell_voters(host: &Host, sighting: Sighting, out: &mut Vec<Action>) {
+fn tell_voters(host: &Host, report: ProbeReport, out: &mut Vec<Action>) {
     let voters = VoterIx::all().take(host.config().voters().count());
     let others = voters.filter(|to| *to != host.me() && host.config().has_channel());
-    out.extend(others.map(|to| send(to, ProbeReport::Sighting(sighting))));
+    out.extend(others.map(|to| send(to, report)));
 }
 
 /// The nodes that could take a group from this host, and say that they are ready.

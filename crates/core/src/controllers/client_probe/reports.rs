@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use vipd_formats::types::Instant;
-use vipd_formats::wire::peer::client_probe::{Finding, Presence, ProbeReport, Reach, Sighting};
+use vipd_formats::wire::peer::client_probe::{ClosedAddress, Finding, Presence, ProbeReport, Reach, Sighting};
 
 use crate::parts::question::PATIENCE;
 
@@ -29,6 +29,8 @@ pub(super) struct Seen<'a> {
 struct NodeReports {
     /// By the hash of the group's name: the sighting, since when it is the same, and its last time.
     sightings: BTreeMap<u64, (Sighting, Instant, Instant)>,
+    /// Likewise, an address whose port is closed.
+    closed: BTreeMap<u64, (ClosedAddress, Instant, Instant)>,
     /// By the network, with the last time. Old ones stay: the kernel of a host without vipd still
     /// answers at its address.
     presences: BTreeMap<IpAddr, (Presence, Instant)>,
@@ -80,7 +82,7 @@ impl Reports {
 
     /// Stores a report. Returns whether a decision may depend on it.
     pub(super) fn add(&mut self, now: Instant, node: &str, report: ProbeReport) -> bool {
-        let NodeReports { sightings, presences, .. } = self.of(node);
+        let NodeReports { sightings, closed, presences, .. } = self.of(node);
         match report {
             ProbeReport::Sighting(new) => {
                 let same = sightings.get(&new.group).filter(|(old, ..)| *old == new);
@@ -94,6 +96,12 @@ impl Reports {
                 let is_news = !presences.get(&new.network).is_some_and(is_same);
                 insert(presences, new.network, (new, now));
                 is_news
+            }
+            ProbeReport::Closed(new) => {
+                let same = closed.get(&new.group).filter(|(old, _, at)| *old == new && now <= *at + LIFETIME);
+                let since = same.map_or(now, |(_, since, _)| *since);
+                insert(closed, new.group, (new, since, now));
+                false
             }
         }
     }
@@ -124,6 +132,12 @@ impl Reports {
         let mut all: Vec<_> = self.sightings(now, group, holder).chain(own).collect();
         all.sort_by_key(|seen| seen.node);
         all
+    }
+
+    /// The addresses of a group that the other nodes find closed, and since when.
+    pub(super) fn closed(&self, now: Instant, group: u64) -> impl Iterator<Item = (ClosedAddress, Instant)> {
+        let all = self.0.values().filter_map(move |reports| reports.closed.get(&group));
+        all.filter(move |(.., at)| now <= *at + LIFETIME).map(|(closed, since, _)| (*closed, *since))
     }
 
     /// The last presence of each node on each network, and whether it is current.

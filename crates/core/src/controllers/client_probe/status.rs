@@ -82,6 +82,18 @@ impl ClientProbe {
         };
         status.conditions.extend(unanswered(&all, holder, port, if_agreed, virtual_mac));
         let closed = self.closed_ports(now, status);
+        let own = probe.and_then(|probe| probe.lookout.closed());
+        let found = self.reports.closed(now, group).chain(own);
+        let worst = found
+            .filter(|(closed, _)| closed.holder == name_hash(holder))
+            .min_by_key(|(closed, since)| (!closed.refuses, closed.address, *since));
+        let of_address = worst.zip(port).map(|((closed, since), port)| {
+            Condition::new(since, Probe::AddressClosed { holder, closed, port })
+        });
+
+        // One warning about the holder's port is enough.
+        let is_told = |new: &Condition| closed.iter().any(|old| old.about == new.about && old.subject == new.subject);
+        status.conditions.extend(of_address.filter(|new| !is_told(new)));
         status.conditions.extend(closed);
     }
 

@@ -4,6 +4,7 @@
 //! 0 sighting   group 8, holder 8, finding 1, reach 1, address
 //! 1 presence   flags 1 (bit 0: connected, 1: has an own address, 2: has a neighbour), network,
 //!              then the addresses that the flags announce
+//! 2 closed     group 8, holder 8, flags 1 (bit 0: refuses), address
 //! ```
 //!
 //! Groups and holders are sent as hashes of their names, see `decisions`.
@@ -25,6 +26,22 @@ pub enum ProbeReport {
     Sighting(Sighting),
     /// About a network.
     Presence(Presence),
+    /// About one address of a group.
+    Closed(ClosedAddress),
+}
+
+/// An address on which the holder does not accept on the watched port, although it should. It is sent
+/// only while that lasts, and moves nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ClosedAddress {
+    /// The hash of the group's name.
+    pub group: u64,
+    /// The hash of the holder's name.
+    pub holder: u64,
+    /// The address.
+    pub address: IpAddr,
+    /// It refuses, and has accepted before. Otherwise it is silent, while the other family is open.
+    pub refuses: bool,
 }
 
 /// What a backup finds when it asks for the addresses of a group.
@@ -125,6 +142,13 @@ pub(super) fn put(report: &ProbeReport, out: &mut Vec<u8>) {
             out.extend([1, flags]);
             [Some(network), own, neighbour].iter().flatten().for_each(|ip| put_ip(ip, out));
         }
+        ProbeReport::Closed(ClosedAddress { group, holder, address, refuses }) => {
+            out.push(2);
+            out.extend(group.to_be_bytes());
+            out.extend(holder.to_be_bytes());
+            out.push(refuses.into());
+            put_ip(&address, out);
+        }
     }
 }
 
@@ -145,6 +169,12 @@ pub(super) fn take(input: &mut Input<'_>) -> Result<ProbeReport, Malformed> {
             let is_connected = flags & CONNECTED != 0;
             Ok(ProbeReport::Presence(Presence { network, is_connected, own, neighbour }))
         }
+        2 => Ok(ProbeReport::Closed(ClosedAddress {
+            group: input.u64()?,
+            holder: input.u64()?,
+            refuses: input.flags(1)? != 0,
+            address: input.ip()?,
+        })),
         other => Err(Malformed::Kind(other)),
     }
 }
@@ -170,6 +200,9 @@ pub(super) mod tests {
                 ProbeReport::Presence(Presence { network, is_connected, own, neighbour })
             },
         );
-        prop_oneof![sighting, presence]
+        let closed = any::<(u64, u64, IpAddr, bool)>().prop_map(|(group, holder, address, refuses)| {
+            ProbeReport::Closed(ClosedAddress { group, holder, address, refuses })
+        });
+        prop_oneof![sighting, presence, closed]
     }
 }
