@@ -51,8 +51,8 @@ pub(super) struct Tenure {
     began: Option<(Instant, Option<u16>)>,
     /// A client or a backup has got through, or that cannot be ruled out.
     may_be_reached: bool,
-    /// A client has come to another port.
-    has_other_client: bool,
+    /// The same for a client, on any port. A backup proves nothing about ARP: it knows this host's card anyway.
+    may_have_client: bool,
     watched_until: Instant,
     /// What the backups get on the floating addresses, by the hash of each name, with the time of receipt.
     replies: BTreeMap<u64, (Reply, Instant)>,
@@ -70,11 +70,12 @@ impl Tenure {
     }
 
     pub(super) fn record_client(&mut self) {
+        self.may_have_client = true;
         self.may_be_reached = true;
     }
 
     pub(super) fn record_other_client(&mut self) {
-        self.has_other_client = true;
+        self.may_have_client = true;
     }
 
     pub(super) fn record_reply(&mut self, now: Instant, backup: u64, reply: Reply) {
@@ -105,7 +106,7 @@ impl Tenure {
             Some(Reply::Nothing) => own.of_holder == Some(Reply::Nothing),
             Some(Reply::Accepted) | None => false,
         };
-        own.accepts_on_ready_backup && is_own_fault
+        self.is_unreached() && own.accepts_on_ready_backup && is_own_fault
     }
 
     /// Takes whether everything speaks against this holder. Returns since when it holds the group, if it is
@@ -133,7 +134,7 @@ impl GroupProbe {
         };
 
         let is_found = |seen: &Seen<'_>| seen.sighting.reach > Reach::Nothing;
-        let is_disputed = self.tenure.has_other_client || sightings.iter().any(is_found);
+        let is_disputed = self.tenure.may_have_client || sightings.iter().any(is_found);
         sightings.iter().find(misses_it).filter(|_| !is_disputed).map(|seen| seen.sighting.address)
     }
 
@@ -185,31 +186,40 @@ impl ClientProbe {
             }
 
             let sightings = self.reports.with(None, now, probe.lookout.group(), me);
-            let must_stay = !probe.tenure.is_unreached()
-                || group.is_in_maintenance()
+            let must_stay = group.is_in_maintenance()
                 || group.restarts_for_takeover()
                 || group.health.may_be_overloaded()
                 || reports::gets_further(&sightings, Reach::Ip)
                 || (place >= MAX_WATCHED && suspects >= MAX_WATCHED);
-            let ready = if must_stay { Voters::NONE } else { ready_backups(host, health, now, group) };
+            let ready =
+                if must_stay { Voters::NONE } else { ready_backups(host, health, now, group) };
 
             let unfound = probe.unfound_address(&self.networks, &sightings).map(Unreached::Address);
             let closed = || port.filter(|port| probe.lacks_port(host, now, *port, ready));
-            let unreached = if ready == Voters::NONE { None } else { unfound.or_else(|| closed().map(Unreached::Port)) };
+            let unreached = if ready == Voters::NONE {
+                None
+            } else {
+                unfound.or_else(|| closed().map(Unreached::Port))
+            };
             suspects += usize::from(unreached.is_some());
 
             // Among several addresses, it matters later which of them have clients.
             let is_watched = |ip: &&IpAddr| {
-                probe.tenure.is_unreached() || (addresses.len() > 1 && !probe.reachability.is_used(**ip))
+                unreached.is_some()
+                    || probe.tenure.is_unreached()
+                    || (addresses.len() > 1 && !probe.reachability.is_used(**ip))
             };
             let watched: Vec<_> = addresses.iter().filter(is_watched).collect();
             let is_worthwhile = unreached.is_some() || (port.is_some() && place < MAX_WATCHED);
-            if is_worthwhile && probe.tenure.take_watch(now) {
+            if is_worthwhile && !watched.is_empty() && probe.tenure.take_watch(now) {
                 let port = probe.lookout.port().unwrap_or(0);
-                out.extend(watched.into_iter().map(|ip| Action::FindClient(*id, (*ip, port).into())));
+                out.extend(
+                    watched.into_iter().map(|ip| Action::FindClient(*id, (*ip, port).into())),
+                );
             }
 
-            if let Some((since, what)) = probe.tenure.judge(now, unreached.is_some()).zip(unreached) {
+            if let Some((since, what)) = probe.tenure.judge(now, unreached.is_some()).zip(unreached)
+            {
                 probe.reachability.give_way(now, what, since);
             }
         }
