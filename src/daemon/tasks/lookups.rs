@@ -47,7 +47,11 @@ pub(crate) fn await_client(group: GroupId, address: SocketAddr, inbox: &Inbox) {
         });
     };
     tell_if(NewClients::watch, NewClients::has_any, ProbeEvent::NewClient(group, address.ip()));
-    tell_if(NewClients::watch_all, NewClients::serves_any, ProbeEvent::ServedClient(group, address.ip()));
+    tell_if(
+        NewClients::watch_all,
+        NewClients::serves_any,
+        ProbeEvent::ServedClient(group, address.ip()),
+    );
 }
 
 /// Tells the core if another machine has or opens a connection to an address of a group.
@@ -57,11 +61,13 @@ pub(crate) fn find_client(group: GroupId, address: SocketAddr, inbox: &Inbox) {
     let inbox = inbox.clone();
     tokio::spawn(async move {
         // Without an answer, nothing proves that no client gets through.
-        let event = match find(move || NewClients::watch_all(address), NewClients::has_any, INTERVAL).await {
-            Ok(Found::Client) | Err(_) => ProbeEvent::MayHaveClient(group, address.ip()),
-            Ok(Found::ClientOfOtherPort) => ProbeEvent::ClientOfOtherPort(group, address.ip()),
-            Ok(Found::Nobody) => return,
-        };
+        let event =
+            match find(move || NewClients::watch_all(address), NewClients::has_any, INTERVAL).await
+            {
+                Ok(Found::Client) | Err(_) => ProbeEvent::MayHaveClient(group, address.ip()),
+                Ok(Found::ClientOfOtherPort) => ProbeEvent::ClientOfOtherPort(group, address.ip()),
+                Ok(Found::Nobody) => return,
+            };
         inbox.report(Event::ClientProbe(event)).await;
     });
 }

@@ -7,6 +7,9 @@ use vipd_formats::wire::peer::notice::Reply;
 
 use super::{Name, Words, error, info, warn};
 
+/// How many closed ports a warning names.
+const NAMED_PORTS: usize = 8;
+
 /// A finding of the client probe.
 pub enum Probe<'a> {
     /// The holder does not answer `backups`.
@@ -27,6 +30,7 @@ pub enum Probe<'a> {
     PortsClosed {
         node: &'a str,
         ports: Vec<u16>,
+        only_ipv6: bool,
         reply: Reply,
         open_on: &'a str,
         holds: bool,
@@ -78,8 +82,8 @@ impl From<Probe<'_>> for Words {
                     mac_advice(virtual_mac)
                 ),
             ),
-            Probe::PortsClosed { node, ports, reply, open_on, holds } => {
-                ports_closed(node, &ports, reply, open_on, holds).about(node)
+            Probe::PortsClosed { node, ports, only_ipv6, reply, open_on, holds } => {
+                ports_closed(node, (&ports, only_ipv6), reply, open_on, holds).about(node)
             }
             Probe::AddressClosed { holder, closed, port } => {
                 address_closed(holder, closed, port).about(holder).subject(&port.to_string())
@@ -97,9 +101,18 @@ impl From<Probe<'_>> for Words {
     }
 }
 
-fn ports_closed(node: &str, ports: &[u16], reply: Reply, open_on: &str, holds: bool) -> Words {
+fn ports_closed(
+    node: &str,
+    (ports, only_ipv6): (&[u16], bool),
+    reply: Reply,
+    open_on: &str,
+    holds: bool,
+) -> Words {
     let noun = if ports.len() == 1 { "port" } else { "ports" };
-    let ports: Vec<_> = ports.iter().map(u16::to_string).collect();
+    let more = ports.len().saturating_sub(NAMED_PORTS);
+    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    let ports: Vec<_> = ports.iter().take(NAMED_PORTS).map(u16::to_string).collect();
+    let family = if only_ipv6 { " over IPv6" } else { "" };
     let effect = if holds {
         "Clients probably cannot connect there".to_owned()
     } else {
@@ -109,7 +122,10 @@ fn ports_closed(node: &str, ports: &[u16], reply: Reply, open_on: &str, holds: b
 
     warn(
         Name::PortClosed,
-        format!("TCP {noun} {} can be reached on {open_on}, but not on {node}", ports.join(", ")),
+        format!(
+            "TCP {noun} {}{more} can be reached{family} on {open_on}, but not on {node}",
+            ports.join(", ")
+        ),
         effect,
         format!("Compare the {suspect} of {node} with that of {open_on}"),
     )
@@ -121,7 +137,9 @@ fn address_closed(holder: &str, closed: ClosedAddress, port: u16) -> Words {
     if closed.refuses {
         return warn(
             Name::PortClosed,
-            format!("{address} on {holder} refuses connections to TCP port {port}, which it used to accept"),
+            format!(
+                "{address} on {holder} refuses connections to TCP port {port}, which it used to accept"
+            ),
             "The clients of that address get errors, and nothing moves",
             format!(
                 "Let the proxy on {holder} listen there again. If that service has ended, restart vipd on \
@@ -133,9 +151,13 @@ fn address_closed(holder: &str, closed: ClosedAddress, port: u16) -> Words {
     let (silent, open) = if address.is_ipv4() { ("IPv4", "IPv6") } else { ("IPv6", "IPv4") };
     warn(
         Name::PortClosed,
-        format!("{address} on {holder} does not answer on TCP port {port}, which is open over {open}"),
+        format!(
+            "{address} on {holder} does not answer on TCP port {port}, which is open over {open}"
+        ),
         format!("{silent} clients probably cannot connect, and nothing moves"),
-        format!("Open that port for {silent} in the firewall of {holder}, also for the other hosts"),
+        format!(
+            "Open that port for {silent} in the firewall of {holder}, also for the other hosts"
+        ),
     )
 }
 
@@ -271,7 +293,10 @@ pub fn never_reached(port: u16) -> String {
 
 /// The same if the backups have not even found its address.
 pub fn never_found(address: IpAddr) -> String {
-    format!("nobody has reached {address} since the takeover: {}", missing(address, Reach::Nothing, None))
+    format!(
+        "nobody has reached {address} since the takeover: {}",
+        missing(address, Reach::Nothing, None)
+    )
 }
 
 /// Why a backup counts itself as unfit.

@@ -45,10 +45,12 @@ impl Config {
         let has_role = || self.checks_of(group).any(|check| check.effect == Effect::Role);
         let checked = self.checks_of(group).find_map(|check| {
             let port = check.what.client_port()?;
-            let kind = match check.what {
-                Probe::Progress(_) => PortKind::Named,
-                Probe::Postgresql(_) if has_role() => PortKind::Database,
-                _ => PortKind::Checked,
+            let kind = if matches!(check.what, Probe::Progress(_)) {
+                PortKind::Named
+            } else if matches!(check.what, Probe::Postgresql(_)) && has_role() {
+                PortKind::Database
+            } else {
+                PortKind::Checked
             };
             Some(WatchedPort { port, check, kind })
         });
@@ -57,15 +59,17 @@ impl Config {
 
     /// Behind another kind of proxy, such a check asks something that the proxy needs.
     fn usual_port<'a>(&self, group: &str, check: &'a Check) -> Option<WatchedPort<'a>> {
-        let (port, kind, product) = match &check.what {
-            Probe::Dns(at) if at.ip().is_loopback() && at.port() == DNS => {
-                (DNS, PortKind::NameServer, Product::Dns)
-            }
-            Probe::Patroni(http) if check.effect == Effect::Role && http.urls.len() == 1 => {
-                (POSTGRESQL, PortKind::Database, Product::Database)
-            }
-            _ => return None,
+        let is_name_server =
+            matches!(check.what, Probe::Dns(at) if at.ip().is_loopback() && at.port() == DNS);
+        let is_own_patroni = matches!(&check.what, Probe::Patroni(http) if http.urls.len() == 1);
+        let (port, kind, product) = if is_name_server {
+            (DNS, PortKind::NameServer, Product::Dns)
+        } else if is_own_patroni && check.effect == Effect::Role {
+            (POSTGRESQL, PortKind::Database, Product::Database)
+        } else {
+            return None;
         };
+
         let proxy = self.groups.iter().find(|one| one.name == group)?.proxy.as_ref();
         let is_service = proxy.is_none_or(|it| [product, Product::Unknown].contains(&it.product()));
         is_service.then_some(WatchedPort { port, check, kind })
@@ -90,7 +94,10 @@ mod tests {
             (&["[[check]]\ndns = '127.0.0.1:5353'\n"], None),
             (&["[[check]]\ndns = '192.0.2.53:53'\n"], None),
             (&[PRIMARY, REQUIRED], Some((5432, PortKind::Database))),
-            (&[PRIMARY, REQUIRED, "[[check]]\npostgresql = '127.0.0.1:5433'\n"], Some((5433, PortKind::Database))),
+            (
+                &[PRIMARY, REQUIRED, "[[check]]\npostgresql = '127.0.0.1:5433'\n"],
+                Some((5433, PortKind::Database)),
+            ),
             (&["proxy = { unit = 'pgbouncer.service' }\n", PRIMARY, REQUIRED], None),
             (&[PRIMARY, "effect = 'warn'\n"], None),
         ] {

@@ -46,6 +46,28 @@ pub(super) fn interfaces(
     all
 }
 
+/// Whether IPv6 clients use this floating address. A link-local one is there for VRRP.
+pub(super) fn is_for_ipv6_clients(ip: IpAddr) -> bool {
+    ip.is_ipv6() && !is_link_local(ip)
+}
+
+/// Tells each network its first address for IPv6 clients.
+pub(super) fn plan_ipv6(
+    networks: &mut Networks,
+    host: &Host,
+    groups: impl Iterator<Item = GroupId>,
+) {
+    let mut first = BTreeMap::new();
+    for (ip, index) in groups.flat_map(|id| addresses(host, id)) {
+        if is_for_ipv6_clients(ip) {
+            first.entry(index).or_insert(ip);
+        }
+    }
+    for (index, network) in networks {
+        network.set_ipv6_key(first.get(index).copied());
+    }
+}
+
 /// Makes a network for each of these interfaces, and forgets the others.
 pub(super) fn plan(
     networks: &mut Networks,

@@ -179,11 +179,6 @@ impl Lookout {
         self.closed.is_some_and(|(closed, _)| Family::of(closed.address) == Family::of(ip))
     }
 
-    /// Whether a holder has ever accepted on the service's port.
-    pub(super) fn has_accepted(&self) -> bool {
-        self.addresses.values().any(WatchedAddress::has_accepted)
-    }
-
     /// The first address of this family on which the service's port has ever accepted, or else the first.
     fn service_address(&self, all: &[(IpAddr, IfIndex)], family: Family) -> Option<IpAddr> {
         let mut candidates = all.iter().map(|(ip, _)| *ip).filter(|ip| Family::of(*ip) == family);

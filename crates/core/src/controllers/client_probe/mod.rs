@@ -16,6 +16,8 @@
 //! | `layout` | which networks there are, and where this host stands on them |
 //! | `reports` | what the other nodes find, and when they agree |
 //! | `reachability` | when this host is unfit, and when it may preempt |
+//! | `pass` | when the other nodes are asked for the proxy's ports |
+//! | `exchange` | which ports that are, and how the nodes share the replies |
 //! | `comparison` | whether the proxy's ports are open on all nodes alike |
 //! | `tenure` | whether anybody has reached this holder since its takeover |
 //! | `vacancy` | whether the address answers while no holder is known |
@@ -23,9 +25,11 @@
 
 mod address;
 mod comparison;
+mod exchange;
 mod layout;
 mod lookout;
 mod network;
+mod pass;
 mod ports;
 mod reachability;
 mod reports;
@@ -44,7 +48,7 @@ use vipd_data::status::Standing;
 use vipd_data::status::answer::Answer;
 use vipd_formats::config::{PortKind, WatchedPort};
 use vipd_formats::types::{GroupId, IfIndex, Instant, VoterIx, Voters};
-use vipd_formats::wire::peer::client_probe::{Finding, Presence, ProbeReport, Reach, Sighting};
+use vipd_formats::wire::peer::client_probe::{Finding, ProbeReport, Reach, Sighting};
 use vipd_formats::wire::peer::notice::Reply;
 use vipd_formats::wire::peer::{Entry, Message, Payload, name_hash};
 
@@ -60,6 +64,7 @@ use crate::parts::question::{INTERVAL, RETRY};
 
 use address::Refusal;
 use comparison::Comparison;
+use exchange::Subject;
 use layout::Footing;
 use lookout::Lookout;
 use network::Network;
@@ -106,14 +111,15 @@ impl GroupProbe {
     /// What it means if a holder whose service runs refuses on its port.
     fn refusal(&self, WatchedPort { port, kind, .. }: WatchedPort<'_>, holder: u64) -> Refusal {
         let accepts_at_own_address = self.comparison.reply(holder, port) == Some(Reply::Accepted);
-        let is_for_clients = || self.comparison.is_offered(port) || self.lookout.has_accepted();
 
         match kind {
             _ if self.comparison.has_port(holder, port) => Refusal::Missing,
             PortKind::Named => Refusal::Missing,
             PortKind::NameServer if accepts_at_own_address => Refusal::Missing,
-            // No other host may serve, so nothing will show whether it would do better.
-            PortKind::Database if accepts_at_own_address && is_for_clients() => Refusal::Outage,
+            // If no host listens for the floating address, the clients come through a pooler.
+            PortKind::Database if accepts_at_own_address && self.comparison.is_offered(port) => {
+                Refusal::Outage
+            }
             PortKind::Checked | PortKind::NameServer | PortKind::Database => Refusal::Answer,
         }
     }
@@ -143,7 +149,9 @@ pub(crate) struct ClientProbe {
     groups: BTreeMap<GroupId, GroupProbe>,
     reports: Reports,
     /// What the other nodes were told last about each network.
-    presences: Vec<Presence>,
+    presences: Vec<ProbeReport>,
+    /// The group and the meaning of each subject under which the nodes report ports.
+    subjects: BTreeMap<u64, (GroupId, Subject)>,
     round_at: Instant,
     /// The number of rounds so far.
     rounds: usize,
@@ -202,7 +210,9 @@ impl ClientProbe {
                 self.has_news = true;
             }
             ProbeEvent::ServedClient(id, address) => {
-                self.groups.entry(id).and_modify(|probe| probe.reachability.record_served(now, address));
+                self.groups
+                    .entry(id)
+                    .and_modify(|probe| probe.reachability.record_served(now, address));
                 self.has_news = true;
             }
             ProbeEvent::MayHaveClient(id, address) => {
@@ -242,6 +252,7 @@ impl ClientProbe {
             return;
         }
         let mut before = std::mem::take(&mut self.groups);
+        self.subjects.clear();
         for (id, config) in host.order().iter().zip(&host.config().groups) {
             if !host.config().probes(config) {
                 continue;
@@ -262,6 +273,7 @@ impl ClientProbe {
             let addresses: BTreeSet<_> = config.addresses.iter().map(|a| a.ip).collect();
             group.lookout.configure(port, |ip| addresses.contains(ip));
             self.groups.insert(*id, group);
+            self.subjects.extend(Subject::ALL.map(|one| (one.id(&config.name), (*id, one))));
         }
         self.round_at = now;
         self.has_news = true;
@@ -289,7 +301,7 @@ impl ClientProbe {
                 probe.comparison.forget(name_hash(&node.name));
             }
             self.has_news = true;
-            out.extend(self.presences.iter().map(|one| send(to, ProbeReport::Presence(*one))));
+            out.extend(self.presences.iter().map(|one| send(to, *one)));
         }
     }
 
@@ -448,11 +460,18 @@ impl ClientProbe {
         }
         let interfaces = layout::interfaces(host, self.groups.keys().copied());
         layout::plan(&mut self.networks, (host, kernel), now, &interfaces);
+        layout::plan_ipv6(&mut self.networks, host, self.groups.keys().copied());
     }
 
     /// Decides for each group what it means if the holder refuses on the service's port, and tells all hosts
     /// of an address on which that port is closed.
-    fn review_refusals(&mut self, host: &Host, health: &PeerHealth, now: Instant, out: &mut Vec<Action>) {
+    fn review_refusals(
+        &mut self,
+        host: &Host,
+        health: &PeerHealth,
+        now: Instant,
+        out: &mut Vec<Action>,
+    ) {
         for (id, probe) in &mut self.groups {
             let Some(group) = host.groups().get(id) else { continue };
             let name = &group.config.name;
@@ -488,6 +507,9 @@ impl ClientProbe {
         for (index, network) in &mut self.networks {
             let reported = layout::presences(&self.reports, (host, kernel), now, *index);
             let has_new_host = network.set_hosts(&layout::hosts(host, *index, &reported));
+            for (node, presence, _) in reported.iter().filter(|(.., is_current)| *is_current) {
+                network.set_ipv6_of(name_hash(node), self.reports.ipv6(node, presence.network));
+            }
             let current = reported.iter().filter(|(.., is_current)| *is_current);
             let has_new = network.add_neighbours(current.filter_map(|(_, p, _)| p.neighbour));
             if is_round || has_new_host || has_new {
@@ -501,10 +523,10 @@ impl ClientProbe {
             let awaits_reports = others.any(|node| self.reports.awaits(now, network.since(), node));
             footings.insert(*index, Footing::of(network, &reported, awaits_reports));
         }
-        let presences: Vec<_> = self.networks.values().map(Network::presence).collect();
+        let presences: Vec<_> = self.networks.values().flat_map(Network::reports).collect();
         let before = std::mem::replace(&mut self.presences, presences);
         for presence in self.presences.iter().filter(|one| is_round || !before.contains(one)) {
-            out.extend(host.others().map(|to| send(to, ProbeReport::Presence(*presence))));
+            out.extend(host.others().map(|to| send(to, *presence)));
         }
         footings
     }
@@ -628,7 +650,7 @@ impl ClientProbe {
                 situation.patience = host.config().patience(&group.config);
                 let port = probe.lookout.port();
                 situation.is_port_closed_elsewhere =
-                    port.is_some_and(|port| probe.comparison.is_closed_elsewhere(port));
+                    port.is_some_and(|port| probe.comparison.pass.is_closed_elsewhere(port));
                 situation.accepts_at_own_address =
                     port.and_then(|port| probe.comparison.reply(me, port)) == Some(Reply::Accepted);
                 situation.has_ready_backup = group.is_active()

@@ -10,12 +10,13 @@ use vipd_data::event::{Action, KernelAddress};
 use vipd_formats::config::Net;
 use vipd_formats::types::{Family, IfIndex, Instant, Mac, is_link_local};
 use vipd_formats::wire::client_probe::{Answer, Packet};
-use vipd_formats::wire::peer::client_probe::Presence;
+use vipd_formats::wire::peer::client_probe::{Presence, ProbeReport};
 
 use crate::parts::addresses::links::arp::{ArpBudget, Request, Subject, WINDOW};
 use crate::parts::question::{Question, RETRY};
 
 use super::address::Target;
+use super::pass::{Door, Way};
 
 /// How many machines without vipd are asked at a time.
 const MAX_NEIGHBOURS: usize = 3;
@@ -29,6 +30,8 @@ struct Machine {
     ip: IpAddr,
     /// The hash of its name, if it is in the configuration.
     name: Option<u64>,
+    /// Where it is asked for the ports of IPv6 clients.
+    ipv6: Option<IpAddr>,
     mac: Option<Mac>,
     neighbour: Question,
     echo: Question,
@@ -43,11 +46,19 @@ impl Machine {
         Self {
             ip,
             name,
+            ipv6: None,
             mac: None,
             neighbour,
             echo,
             echo_asked_at: Instant::BOOT,
             answered_at: Instant::BOOT,
+        }
+    }
+
+    fn address(&self, way: Way) -> Option<IpAddr> {
+        match way {
+            Way::Usual => Some(self.ip),
+            Way::Ipv6 => self.ipv6,
         }
     }
 
@@ -63,6 +74,8 @@ pub(super) struct Network {
     since: Instant,
     /// The first virtual address on it, by which the hosts know it.
     key: IpAddr,
+    /// The first one for IPv6 clients.
+    ipv6_key: Option<IpAddr>,
     /// The own addresses of this host on the interface.
     own: Vec<KernelAddress>,
     /// The address of this node, for packets from an interface without an IPv4 address.
@@ -84,6 +97,7 @@ impl Network {
             index,
             since: now,
             key,
+            ipv6_key: None,
             own,
             node,
             machines,
@@ -102,6 +116,10 @@ impl Network {
         self.key = key;
         self.node = node;
         self.own = own;
+    }
+
+    pub(super) fn set_ipv6_key(&mut self, key: Option<IpAddr>) {
+        self.ipv6_key = key;
     }
 
     // ---- packets ----
@@ -139,10 +157,20 @@ impl Network {
         Some(Action::ProbeIp(self.index, Packet { source, target, mac, port }))
     }
 
-    /// Sends a TCP SYN to the own address of the host with this name.
-    pub(super) fn connect_to(&self, name: u64, port: u16) -> Option<Action> {
-        let host = self.host(name)?;
-        self.packet(host.ip, host.mac?, Some(port))
+    /// Sends a TCP SYN to an own address of another host.
+    pub(super) fn connect_to(&self, door: Door) -> Option<Action> {
+        let host = self.host(door.node)?;
+        self.packet(host.address(door.way)?, host.mac?, Some(door.port))
+    }
+
+    /// The own address that is most like those for IPv6 clients, if there are any.
+    fn own_ipv6(&self) -> Option<IpAddr> {
+        self.source(self.ipv6_key?)
+    }
+
+    /// Whether this host can ask the one with this name over IPv6.
+    pub(super) fn shares_ipv6(&self, name: u64) -> bool {
+        self.host(name).and_then(|host| self.source(host.ipv6?)).is_some()
     }
 
     // ---- who is asked ----
@@ -161,6 +189,12 @@ impl Network {
             }
         }
         self.machines.len() > before
+    }
+
+    pub(super) fn set_ipv6_of(&mut self, name: u64, ip: Option<IpAddr>) {
+        if let Some(host) = self.machines.iter_mut().find(|machine| machine.name == Some(name)) {
+            host.ipv6 = ip;
+        }
     }
 
     fn neighbours(&self) -> impl Iterator<Item = &Machine> {
@@ -346,9 +380,11 @@ impl Network {
         self.machines.iter().find(|machine| machine.name == Some(name))
     }
 
-    /// The hash of the name of the host with this address.
-    pub(super) fn host_at(&self, ip: IpAddr) -> Option<u64> {
-        self.machines.iter().find(|machine| machine.ip == ip)?.name
+    /// What has replied from this address and port. The usual address of a host may also be its IPv6 one.
+    pub(super) fn doors_at(&self, ip: IpAddr, port: u16) -> impl Iterator<Item = Door> {
+        let all = self.machines.iter().flat_map(|host| Way::ALL.map(|way| (host, way)));
+        all.filter(move |(host, way)| host.address(*way) == Some(ip))
+            .filter_map(move |(host, way)| Some(Door { port, way, node: host.name? }))
     }
 
     /// The hardware address of the host with this name.
@@ -368,6 +404,11 @@ impl Network {
     }
 
     /// What the other nodes need to know.
+    pub(super) fn reports(&self) -> [ProbeReport; 2] {
+        let ipv6 = ProbeReport::Ipv6 { network: self.key, own: self.own_ipv6() };
+        [ipv6, ProbeReport::Presence(self.presence())]
+    }
+
     pub(super) fn presence(&self) -> Presence {
         let own = |wanted: fn(IpAddr) -> bool| self.own.iter().map(|a| a.ip).find(|ip| wanted(*ip));
         let near = self.source(self.key).filter(IpAddr::is_ipv4);

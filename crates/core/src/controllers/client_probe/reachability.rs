@@ -342,8 +342,12 @@ impl Reachability {
     pub(super) fn give_way(&mut self, now: Instant, what: Unreached, since: Instant) {
         if self.fault.is_none() {
             let (why, standing, reach) = match what {
-                Unreached::Port(port) => (message::never_reached(port), Standing::PortUnanswered, Reach::Ip),
-                Unreached::Address(ip) => (message::never_found(ip), Standing::CutOff, Reach::Nothing),
+                Unreached::Port(port) => {
+                    (message::never_reached(port), Standing::PortUnanswered, Reach::Ip)
+                }
+                Unreached::Address(ip) => {
+                    (message::never_found(ip), Standing::CutOff, Reach::Nothing)
+                }
             };
             self.begin_fault(now, ClientFault { why, standing, down_since: since }, reach);
         }

@@ -5,7 +5,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use vipd_formats::types::Instant;
-use vipd_formats::wire::peer::client_probe::{ClosedAddress, Finding, Presence, ProbeReport, Reach, Sighting};
+use vipd_formats::wire::peer::client_probe::{
+    ClosedAddress, Finding, Presence, ProbeReport, Reach, Sighting,
+};
 
 use crate::parts::question::PATIENCE;
 
@@ -34,6 +36,8 @@ struct NodeReports {
     /// By the network, with the last time. Old ones stay: the kernel of a host without vipd still
     /// answers at its address.
     presences: BTreeMap<IpAddr, (Presence, Instant)>,
+    /// Likewise, its IPv6 address there.
+    ipv6: BTreeMap<IpAddr, (Option<IpAddr>, Instant)>,
     /// Since when it is heard without a break, and when it was heard last.
     heard: Option<(Instant, Instant)>,
 }
@@ -82,7 +86,7 @@ impl Reports {
 
     /// Stores a report. Returns whether a decision may depend on it.
     pub(super) fn add(&mut self, now: Instant, node: &str, report: ProbeReport) -> bool {
-        let NodeReports { sightings, closed, presences, .. } = self.of(node);
+        let NodeReports { sightings, closed, presences, ipv6, .. } = self.of(node);
         match report {
             ProbeReport::Sighting(new) => {
                 let same = sightings.get(&new.group).filter(|(old, ..)| *old == new);
@@ -98,12 +102,31 @@ impl Reports {
                 is_news
             }
             ProbeReport::Closed(new) => {
-                let same = closed.get(&new.group).filter(|(old, _, at)| *old == new && now <= *at + LIFETIME);
+                let same = closed
+                    .get(&new.group)
+                    .filter(|(old, _, at)| *old == new && now <= *at + LIFETIME);
                 let since = same.map_or(now, |(_, since, _)| *since);
                 insert(closed, new.group, (new, since, now));
                 false
             }
+            ProbeReport::Ipv6 { network, own } => {
+                insert(ipv6, network, (own, now));
+                false
+            }
         }
+    }
+
+    /// The IPv6 address that a node has reported last for a network.
+    pub(super) fn ipv6(&self, node: &str, network: IpAddr) -> Option<IpAddr> {
+        self.0.get(node)?.ipv6.get(&network)?.0
+    }
+
+    /// Whether a node compares only the first ports of the first groups, at one address of each host.
+    pub(super) fn has_narrow_node(&self, now: Instant) -> bool {
+        self.0.values().any(|reports| {
+            reports.presences.values().any(|(_, at)| now <= *at + LIFETIME)
+                && reports.ipv6.values().all(|(_, at)| now > *at + 2 * LIFETIME)
+        })
     }
 
     /// The current sightings of a group with this holder.
@@ -135,9 +158,14 @@ impl Reports {
     }
 
     /// The addresses of a group that the other nodes find closed, and since when.
-    pub(super) fn closed(&self, now: Instant, group: u64) -> impl Iterator<Item = (ClosedAddress, Instant)> {
+    pub(super) fn closed(
+        &self,
+        now: Instant,
+        group: u64,
+    ) -> impl Iterator<Item = (ClosedAddress, Instant)> {
         let all = self.0.values().filter_map(move |reports| reports.closed.get(&group));
-        all.filter(move |(.., at)| now <= *at + LIFETIME).map(|(closed, since, _)| (*closed, *since))
+        all.filter(move |(.., at)| now <= *at + LIFETIME)
+            .map(|(closed, since, _)| (*closed, *since))
     }
 
     /// The last presence of each node on each network, and whether it is current.

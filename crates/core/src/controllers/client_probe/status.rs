@@ -14,6 +14,7 @@ use crate::parts::health::fitness::Hold;
 
 use super::ClientProbe;
 use super::network::Network;
+use super::pass::Way;
 use super::reports::{self, LIFETIME, Seen};
 
 impl ClientProbe {
@@ -92,7 +93,9 @@ impl ClientProbe {
         });
 
         // One warning about the holder's port is enough.
-        let is_told = |new: &Condition| closed.iter().any(|old| old.about == new.about && old.subject == new.subject);
+        let is_told = |new: &Condition| {
+            closed.iter().any(|old| old.about == new.about && old.subject == new.subject)
+        };
         status.conditions.extend(of_address.filter(|new| !is_told(new)));
         status.conditions.extend(closed);
     }
@@ -117,7 +120,7 @@ impl ClientProbe {
         let condition = |candidate: &CandidateStatus| {
             let node = name_hash(&candidate.node);
             let own: Vec<_> =
-                probe.comparison.confirmed(now).filter(|((of, _), _)| *of == node).collect();
+                probe.comparison.confirmed(now).filter(|(door, _)| door.node == node).collect();
             let (_, first) = own.first()?;
             if first.reply == Reply::Refused && !candidate.can_serve() {
                 return None;
@@ -126,9 +129,12 @@ impl ClientProbe {
             let better =
                 status.candidates.iter().find(|other| name_hash(&other.node) == first.better)?;
 
+            let mut ports: Vec<_> = own.iter().map(|(door, _)| door.port).collect();
+            ports.dedup();
             let fact = Probe::PortsClosed {
                 node: &candidate.node,
-                ports: own.iter().map(|((_, port), _)| *port).collect(),
+                ports,
+                only_ipv6: own.iter().all(|(door, _)| door.way == Way::Ipv6),
                 reply: first.reply,
                 open_on: &better.node,
                 holds: candidate.holds,

@@ -5,6 +5,7 @@
 //! 1 presence   flags 1 (bit 0: connected, 1: has an own address, 2: has a neighbour), network,
 //!              then the addresses that the flags announce
 //! 2 closed     group 8, holder 8, flags 1 (bit 0: refuses), address
+//! 3 IPv6       flags 1 (bit 1: has an own address), network, then that address
 //! ```
 //!
 //! Groups and holders are sent as hashes of their names, see `decisions`.
@@ -28,6 +29,13 @@ pub enum ProbeReport {
     Presence(Presence),
     /// About one address of a group.
     Closed(ClosedAddress),
+    /// It comes with each [`Presence`] of a node that compares all ports, in both address families.
+    Ipv6 {
+        /// As in the presence.
+        network: IpAddr,
+        /// Where the node is asked, if that network has a floating IPv6 address.
+        own: Option<IpAddr>,
+    },
 }
 
 /// An address on which the holder does not accept on the watched port, although it should. It is sent
@@ -149,6 +157,10 @@ pub(super) fn put(report: &ProbeReport, out: &mut Vec<u8>) {
             out.push(refuses.into());
             put_ip(&address, out);
         }
+        ProbeReport::Ipv6 { network, own } => {
+            out.extend([3, own.map_or(0, |_| HAS_OWN)]);
+            [Some(network), own].iter().flatten().for_each(|ip| put_ip(ip, out));
+        }
     }
 }
 
@@ -175,6 +187,10 @@ pub(super) fn take(input: &mut Input<'_>) -> Result<ProbeReport, Malformed> {
             refuses: input.flags(1)? != 0,
             address: input.ip()?,
         })),
+        3 => {
+            let (flags, network) = (input.flags(HAS_OWN)?, input.ip()?);
+            Ok(ProbeReport::Ipv6 { network, own: (flags != 0).then(|| input.ip()).transpose()? })
+        }
         other => Err(Malformed::Kind(other)),
     }
 }
@@ -200,9 +216,12 @@ pub(super) mod tests {
                 ProbeReport::Presence(Presence { network, is_connected, own, neighbour })
             },
         );
-        let closed = any::<(u64, u64, IpAddr, bool)>().prop_map(|(group, holder, address, refuses)| {
-            ProbeReport::Closed(ClosedAddress { group, holder, address, refuses })
-        });
-        prop_oneof![sighting, presence, closed]
+        let closed =
+            any::<(u64, u64, IpAddr, bool)>().prop_map(|(group, holder, address, refuses)| {
+                ProbeReport::Closed(ClosedAddress { group, holder, address, refuses })
+            });
+        let ipv6 = any::<(IpAddr, Option<IpAddr>)>()
+            .prop_map(|(network, own)| ProbeReport::Ipv6 { network, own });
+        prop_oneof![sighting, presence, closed, ipv6]
     }
 }

@@ -40,8 +40,12 @@ pub enum Fact<'a> {
     NewCheck { check: &'a str },
 
     // These take the place of the group in a `NoticeEntry::Ports`.
-    /// The ports of its own proxy.
+    /// The first ports of its own proxy.
     OwnPorts { group: &'a str },
+    /// Those that do not fit into that entry. There may be several of these.
+    FurtherPorts { group: &'a str },
+    /// How a node has replied to it at an own IPv6 address.
+    Ipv6Replies { group: &'a str },
     /// How the holder has replied to it on the watched port of the floating addresses.
     FloatingPort { group: &'a str },
 
@@ -112,6 +116,8 @@ impl fmt::Display for Fact<'_> {
             Self::TakesClients { check } => write!(f, "takes clients {check}"),
             Self::NewCheck { check } => write!(f, "new check {check}"),
             Self::OwnPorts { group } => write!(f, "ports {group}"),
+            Self::FurtherPorts { group } => write!(f, "further ports {group}"),
+            Self::Ipv6Replies { group } => write!(f, "ipv6 replies {group}"),
             Self::FloatingPort { group } => write!(f, "floating port {group}"),
             Self::FaultOfGroup { condition, group } => write!(f, "fault {condition} {group}"),
             Self::Fault { condition } => f.write_str(condition),

@@ -12,7 +12,7 @@ use super::codec::{Input, Malformed};
 use super::decisions::{Text, put_text, text};
 use super::health::LONGEST_HEALTH_TEXT;
 
-/// How many ports of a proxy are compared.
+/// How many ports fit into an entry.
 pub const MAX_PORTS: usize = 8;
 
 /// One entry.

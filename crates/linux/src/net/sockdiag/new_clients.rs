@@ -17,7 +17,11 @@ use crate::net::netlink::socket::NetlinkSocket;
 use crate::net::{containers, local};
 use crate::system::clock;
 
-use super::{ATTRIBUTES_AT, BY_FAMILY, CLIENT_MAY_WAIT, ESTABLISHED, EXTENSIONS_AT, ID, INFO, LAST_ACKNOWLEDGED_AT, LAST_RECEIVED_AT, STATES, Side, SockDiag, SocketId, bytecode, request_head};
+use super::{
+    ATTRIBUTES_AT, BY_FAMILY, CLIENT_MAY_WAIT, ESTABLISHED, EXTENSIONS_AT, ID, INFO,
+    LAST_ACKNOWLEDGED_AT, LAST_RECEIVED_AT, STATES, Side, SockDiag, SocketId, bytecode,
+    request_head,
+};
 
 /// The bits of `SKNLGRP_INET_TCP_DESTROY` and `SKNLGRP_INET6_TCP_DESTROY`.
 const ENDED_CONNECTIONS: u32 = 0b101;
@@ -124,8 +128,10 @@ impl NewClients {
             request[EXTENSIONS_AT] = 1 << (INFO - 1);
             request.extend(bytecode(Side::Local, ip));
             sock_diag.exchange((BY_FAMILY, NLM_F_DUMP, &request), until, |_, message| {
-                is_served |= read_age(message, LAST_ACKNOWLEDGED_AT)
-                    .is_some_and(|(socket, age)| age < LATELY && self.is_remote(socket.remote().ip()));
+                is_served |=
+                    read_age(message, LAST_ACKNOWLEDGED_AT).is_some_and(|(socket, age)| {
+                        age < LATELY && self.is_remote(socket.remote().ip())
+                    });
             })?;
         }
         Ok(is_served)
