@@ -52,6 +52,8 @@ pub struct ClientNetwork {
     pub refuses: [bool; 3],
     /// No client connects to the service.
     pub is_idle: bool,
+    /// Clients keep using connections that a firewall leaves alone.
+    pub has_old_clients: bool,
     /// The host whose neighbour table has a client.
     pub knows_client: Option<usize>,
     /// That client answers no question.
@@ -60,6 +62,8 @@ pub struct ClientNetwork {
     pub loss: u64,
     /// How many IP packets were sent to virtual addresses.
     pub packets: usize,
+    /// The ports of the TCP packets that the first host has sent to the own addresses of the others.
+    pub compared: Vec<u16>,
 }
 
 impl World {
@@ -95,12 +99,18 @@ impl World {
                 return (is_open && !self.clients_network.is_idle)
                     .then_some(ProbeEvent::MayHaveClient(group, address.ip()));
             }
+            Action::AwaitClient(group, address) => {
+                let served = ProbeEvent::ServedClient(group, address.ip());
+                return self.clients_network.has_old_clients.then_some(served);
+            }
             Action::Probe { ifindex, target, .. } => (ifindex, target, None),
             Action::ProbeIp(ifindex, packet) => (ifindex, packet.target, Some(packet)),
             _ => return None,
         };
         let is_virtual = ip != CLIENT.0 && !(0..3).any(|host| self.has_own_address(host, ip));
         self.clients_network.packets += usize::from(packet.is_some() && is_virtual);
+        let compared = packet.and_then(|packet| packet.port).filter(|_| host == 0 && !is_virtual);
+        self.clients_network.compared.extend(compared);
         if self.random.chance(self.clients_network.loss)
             || (ip == CLIENT.0 && self.clients_network.is_client_silent)
         {

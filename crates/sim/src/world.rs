@@ -15,7 +15,7 @@ use vipd_formats::types::{Family, GroupId, Incarnation, Instant, Priority, Voter
 use vipd_formats::wire::test_frame;
 use vipd_formats::wire::vrrp::Meta;
 
-use super::client_network::{CLIENT, ClientNetwork};
+use super::client_network::{CLIENT, ClientNetwork, Drops};
 use super::host::{ETH0, Host, Proxy, Sent, is_answered, proxy_crash};
 use super::schedule::{Queue, Random};
 use super::service::{Service, Timer};
@@ -500,7 +500,10 @@ impl World {
             Action::Announce { ip, .. } if self.is_pair() && !self.serves(host, ip) => {}
             Action::Announce { ip, .. } => self.announce(host, ip),
             Action::Probe { target, .. } => {
-                if self.is_pair() && self.serves(1 - host, target) {
+                if self.is_pair()
+                    && self.serves(1 - host, target)
+                    && self.clients_network.firewalls[1 - host] != Drops::Arp
+                {
                     self.claim(1 - host, host, target);
                 }
                 let blocked = self.clients_network.blocked;

@@ -63,8 +63,14 @@ fn sh(host: &Host, script: &str) -> Result<String> {
 }
 
 impl Database {
-    fn start() -> Result<Self> {
-        let mut cluster = ThreeNodes::new("primary", Kind::Lease)?.with_lease(Some(PATIENT_LEASE));
+    fn start(label: &str) -> Result<Self> {
+        let mut database = Self::without_vipd(label)?;
+        database.start_vipd()?;
+        Ok(database)
+    }
+
+    fn without_vipd(label: &str) -> Result<Self> {
+        let cluster = ThreeNodes::new(label, Kind::Lease)?.with_lease(Some(PATIENT_LEASE));
         let addresses = [132, 133, 134].map(|end| Ipv4Addr::new(192, 168, 34, end));
         let mut programs = Vec::new();
         for (host, own) in cluster.hosts.iter().zip(addresses) {
@@ -87,8 +93,40 @@ impl Database {
         let data = format!("--storage.tsdb.path={}/data", client.dir().display());
         programs.push(client.spawn("prometheus", &["prometheus", &file, &data])?);
 
-        cluster.start_all(&(cluster.config() + SECTIONS))?;
         Ok(Self { _programs: programs, cluster, read: (Stamp::now(), 0) })
+    }
+
+    fn start_vipd(&mut self) -> Result {
+        self.cluster.start_all(&(self.cluster.config() + SECTIONS))?;
+        self.read.0 = Stamp::now();
+        Ok(())
+    }
+
+    /// Restarts a server so that it listens only on the loopback and on its host's own address.
+    fn listen_on_own_address(&self, host: usize) -> Result {
+        let own = format!("192.168.34.{}", 132 + host);
+        self.in_data(
+            host,
+            &format!("sed -i 's/listen: 0.0.0.0:/listen: 127.0.0.1,{own}:/' ../patroni.yml"),
+        )?;
+        self.ask_patroni(host, "POST", "reload", "")?;
+        self.in_data(
+            host,
+            &format!("until grep -q 'listen_addresses.*{own}' postgresql.conf; do sleep 0.2; done"),
+        )?;
+        wait_until("a restart", TIMEOUT, || {
+            Ok(self.ask_patroni(host, "POST", "restart", "{}")?.contains("successfully"))
+        })
+        .map(drop)
+    }
+
+    fn switch_over(&self, from: usize, to: usize) -> Result {
+        let order = format!(r#"{{"leader": "hap{}", "candidate": "hap{}"}}"#, from + 1, to + 1);
+        wait_until("a switchover", TIMEOUT, || {
+            Ok(self.ask_patroni(from, "POST", "switchover", &order)?.contains("Successfully"))
+        })?;
+        assert_eq!(self.cluster.wait_holder_but(Some(from), TIMEOUT)?, to);
+        Ok(())
     }
 
     fn vipd(&self, host: usize) -> &Vipd {
@@ -161,7 +199,7 @@ impl Database {
 #[test]
 #[allow(clippy::print_stdout, reason = "shows what an operator gets")]
 fn a_crash_recovery_is_down_and_each_new_primary_is_one_failover() -> Result {
-    let mut database = Database::start()?;
+    let mut database = Database::start("primary")?;
     database.wait_status("OK")?;
     let first = database.cluster.wait_ready()?;
     let changes = database.cluster.watch.holders(VIP.into()).len();
@@ -208,5 +246,50 @@ fn a_crash_recovery_is_down_and_each_new_primary_is_one_failover() -> Result {
     database.cluster.wait_holder_but(Some(second), TIMEOUT)?;
     let (alerts, _) = database.finish("A crash with a promotion")?;
     assert_eq!(alerts.iter().filter(|label| *label == "FAILOVER").count(), 1, "{alerts:?}");
+    Ok(())
+}
+
+#[test]
+#[allow(clippy::print_stdout, reason = "shows what an operator gets")]
+fn a_primary_that_listens_only_on_its_own_address_is_down() -> Result {
+    let database = Database::start("own-only")?;
+    database.wait_status("OK")?;
+    let first = database.cluster.wait_ready()?;
+    let second = (first + 1) % 3;
+
+    database.listen_on_own_address(second)?;
+    database.switch_over(first, second)?;
+    let changes = database.cluster.watch.holders(VIP.into()).len();
+    database.wait_status("DOWN")?;
+
+    // It lasts, and the address stays on the only host that may have it.
+    for _ in 0..45 {
+        pause(SECOND);
+        let status = database.status(first)?;
+        assert!(status.starts_with("DOWN"), "{status}");
+    }
+    println!("{}", printed(&database.vipd(first).ctl(&["status"])?));
+    assert_eq!(database.cluster.watch.holders(VIP.into()).len(), changes);
+
+    database.switch_over(second, first)?;
+    wait_until("a client", TIMEOUT, || {
+        postgresql::accepts_clients(&database.cluster.client, (VIP, PORT).into())
+    })
+    .map(drop)
+}
+
+/// Their clients may come through a pooler on another port.
+#[test]
+fn servers_that_all_listen_only_on_their_own_addresses_raise_nothing() -> Result {
+    let mut database = Database::without_vipd("pooled")?;
+    (0..3).try_for_each(|host| database.listen_on_own_address(host))?;
+    database.start_vipd()?;
+
+    database.wait_status("OK")?;
+    for _ in 0..20 {
+        pause(SECOND);
+        let status = database.status(0)?;
+        assert!(status.starts_with("OK"), "{status}");
+    }
     Ok(())
 }

@@ -5,6 +5,7 @@ mod chats;
 mod connections;
 mod database;
 mod defaults;
+mod evidence;
 mod firewall_rules;
 mod floating_bind;
 mod graceful;

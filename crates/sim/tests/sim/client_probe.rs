@@ -556,3 +556,50 @@ fn no_step_of_the_probe_leaves_work_for_another_group() {
         }
     }
 }
+
+/// The proxy of every host has these ports for each group.
+fn listen_on(world: &mut World, ports: &[u16]) {
+    let all = world.config.groups.iter().map(|group| (group.name.clone(), ports.to_vec()));
+    let event = ProbeEvent::ProxyPorts(all.collect());
+    (0..3).for_each(|host| world.step(host, Event::ClientProbe(event.clone())));
+}
+
+#[test]
+fn the_ports_of_all_groups_are_compared_with_the_packets_of_one() {
+    let group =
+        |n| format!("[[group]]\nname = 'g{n}'\nvrid = {n}\naddresses = ['192.0.2.{n}/24']\n");
+    let groups = (101..=111).map(group).collect::<Vec<_>>().concat();
+    let mut world = started_with(0, &format!("{ADDRESS}{groups}"), |_| {});
+    listen_on(&mut world, &[22, 25]);
+    world.run(10 * S);
+
+    world.clients_network.compared.clear();
+    world.run(60 * S);
+    assert_eq!(world.clients_network.compared.len(), 2 * 2, "other hosts, ports");
+
+    world.clients_network.firewalls[1] = Drops::Port(25);
+    world.run(75 * S);
+    for group in world.status(0).groups {
+        assert!(
+            group.conditions.iter().any(|c| c.name.as_str() == "port-closed"),
+            "{}",
+            group.name
+        );
+    }
+}
+
+#[test]
+fn many_ports_are_asked_a_few_at_a_time_and_the_last_one_counts() {
+    let mut world = started(0, "");
+    listen_on(&mut world, &(1001..=1200).collect::<Vec<_>>());
+    for _ in 0..20 {
+        world.clients_network.compared.clear();
+        world.run(S);
+        assert!(world.clients_network.compared.len() <= 64);
+    }
+    assert_quiet(&world);
+
+    world.clients_network.firewalls[1] = Drops::Port(1200);
+    assert_stays(&mut world, 80 * S);
+    assert!(world.condition(0, "port-closed").unwrap().contains("TCP port 1200 can be reached"));
+}

@@ -469,3 +469,74 @@ fn a_holder_stays_if_no_host_listens_for_the_floating_address() {
         story.stays(120 * S);
     }
 }
+
+#[test]
+fn served_connections_keep_a_silent_holder_only_while_no_backup_is_ready() {
+    for is_repaired in [true, false] {
+        for mut story in clusters("nginx", &format!("{PROGRESS}{SCRIPT}")) {
+            story.pass(10 * S);
+            for backup in story.nodes().skip(1) {
+                story.world.machine(backup).broken.insert("disqualify-app".to_owned());
+            }
+            story.pass(10 * S);
+
+            story.world.clients_network.has_old_clients = true;
+            story.world.clients_network.firewalls[0] = Drops::Port(80);
+            story.never_ready(1, 50 * S);
+            assert_eq!(story.verdict(0).state, State::Warning);
+
+            if is_repaired {
+                story.world.machine(1).broken.clear();
+            } else {
+                story.world.clients_network.has_old_clients = false;
+            }
+            story.pass(40 * S);
+            assert_ne!(story.used(), 0);
+        }
+    }
+}
+
+impl Story {
+    /// The second host does not answer ARP for the floating address, and the others do not know better.
+    fn hide_second_host(&mut self) {
+        for host in self.nodes().filter(|host| *host != 1) {
+            self.begin(Happening::VipdRestarts(host), 100 * MS);
+            self.pass(10 * S);
+        }
+        self.world.clients_network.firewalls[1] = Drops::Arp;
+        self.world.clients_network.is_idle = true;
+    }
+}
+
+#[test]
+fn a_new_holder_without_arp_gives_way_once() {
+    for mut story in clusters("nginx", PROGRESS) {
+        story.hide_second_host();
+        story.move_to(1);
+        story.pass(23 * S);
+        assert_ne!(story.used(), 1, "{:#?}", story.world.group(1));
+        story.never_ready(1, 90 * S);
+    }
+}
+
+#[test]
+fn a_new_holder_without_arp_stays_in_maintenance_for_a_client_or_if_no_holder_has_answered() {
+    for case in ["maintenance", "a client", "no holder"] {
+        for mut story in clusters("nginx", PROGRESS) {
+            story.hide_second_host();
+            story.world.clients_network.is_idle = case != "a client";
+            if case == "no holder" {
+                story.world.clients_network.firewalls = [Drops::Arp; 3];
+                story.nodes().for_each(|host| story.begin(Happening::PowerLoss(host), S));
+                story.pass(40 * S);
+            }
+
+            story.move_to(1);
+            if case == "maintenance" {
+                story.decide(About::maintenance(None));
+            }
+            story.pass(40 * S);
+            assert_eq!(story.used(), 1, "{case}");
+        }
+    }
+}
