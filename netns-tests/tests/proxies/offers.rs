@@ -97,7 +97,7 @@ fn a_site_of_nginx_that_the_backup_lacks_is_not_safe() -> Result {
     pause(SPREAD);
     assert!(status_text(&site.machines[holder]).contains("NOT SAFE"));
 
-    site.machines[holder].sh(&format!("vipctl move --yes hap{}", backup + 1));
+    site.machines[holder].sh(&format!("vipctl move lb hap{}", backup + 1));
     assert_eq!(site.status_of("blog"), Some(404));
     wait_status(&site.machines[backup], "holder-lacks")?;
 

@@ -7,7 +7,7 @@ use netns_tests::{Host, Result, pause, wait_until};
 
 use super::chats::NGINX;
 use super::site::{SECOND, Site, TIMEOUT, request};
-use crate::common::{status_text, wait_ok_and_safe, wait_status};
+use crate::common::{status_text, wait_status};
 
 /// Longer than the 15 s in which a holder gives way.
 const WATCHED_FOR: Duration = Duration::from_secs(25);
@@ -88,8 +88,17 @@ fn the_address_comes_back_from_a_service_that_listens_only_on_its_own_address() 
     address_comes_back(&site, holder)
 }
 
+fn wait_ok_and_untested(site: &Site) -> Result {
+    for machine in &site.machines {
+        wait_status(machine, "its service is untested")?;
+        assert!(status_text(machine).starts_with("OK"));
+        assert!(!machine.sh("vipctl wait").contains("safe"));
+    }
+    Ok(())
+}
+
 #[test]
-fn firewalls_that_admit_only_a_cdn_are_safe_and_move_nothing() -> Result {
+fn firewalls_that_admit_only_a_cdn_are_untested_and_move_nothing() -> Result {
     let site = Site::with("cdn", 2, NGINX, "")?;
     for (host, machine) in site.hosts.iter().zip(&site.machines) {
         machine.sh("systemctl stop vipd");
@@ -108,9 +117,7 @@ fn firewalls_that_admit_only_a_cdn_are_safe_and_move_nothing() -> Result {
     site.machines[old].sh("vipctl resume");
     assert_address_stays(&site, 1 - old);
 
-    for machine in &site.machines {
-        wait_ok_and_safe(machine)?;
-    }
+    wait_ok_and_untested(&site)?;
     site.wait_for_connection().map(drop)
 }
 
@@ -136,7 +143,7 @@ fn a_move_stands_while_a_site_goes_behind_a_cdn_and_direct_clients_are_dropped()
         pause(SECOND);
     }
     assert_eq!((site.holder(), site.changes()), (Some(new), changes));
-    site.machines.iter().try_for_each(wait_ok_and_safe)
+    wait_ok_and_untested(&site)
 }
 
 #[test]

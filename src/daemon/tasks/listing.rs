@@ -65,9 +65,9 @@ pub(crate) async fn follow_proxies(shared: Arc<Shared>) {
         let mut is_steady = true;
 
         if is_needed(&config) {
-            let listed = spawn_blocking(move || (lister.list(&config), lister)).await;
+            let result = spawn_blocking(move || (lister.list(&config), lister)).await;
             let round;
-            (round, lister) = listed.unwrap_or_default();
+            (round, lister) = result.unwrap_or_default();
 
             if let Some(Round { ports, is_whole }) = round {
                 is_steady = is_whole && lister.listing == before;

@@ -1,6 +1,6 @@
 //! Says how the offers of the hosts differ, and what could not be compared.
 
-use vipd_data::message::{Gap, Untested};
+use vipd_data::message::{Gap, Names, Untested};
 use vipd_data::status::{Condition, Standing};
 use vipd_formats::config::Run;
 use vipd_formats::types::{Instant, VoterIx};
@@ -24,7 +24,7 @@ impl View<'_> {
         // So has a holder without any server.
         let (holder, offer) = &scene.holder;
         let has_servers = offer.haproxies.values().all(|haproxy| haproxy.has_server != Some(false));
-        let is_down = self.standing(now, group, *holder).is_some_and(|is| is.is_down());
+        let is_down = self.standing(now, group, *holder).is_some_and(Standing::is_down);
         let mut all = Vec::new();
         if has_servers && !is_down {
             all = self.gaps_of_holder(now, findings, scene, &backups);
@@ -103,6 +103,13 @@ impl View<'_> {
     pub(super) fn untested(&self, now: Instant, group: &Group, backup: VoterIx) -> Option<String> {
         if group.config.proxy.as_ref().is_some_and(|proxy| proxy.run == Run::Active) {
             return Some(Untested::RunsOnlyOnHolder.to_string());
+        }
+
+        let closed = self.client_probe.untested_ports(group.id, &self.host.voter_name(backup));
+        let closed: Names =
+            closed.iter().map(u16::to_string).filter(|port| group.config.compares(port)).collect();
+        if !closed.is_empty() {
+            return Some(Untested::ClosedPorts(&closed).to_string());
         }
 
         let findings = self.peer_health.findings(group.id)?;

@@ -32,6 +32,7 @@ pub struct Backend {
 }
 
 /// A server in HAProxy's table.
+#[allow(clippy::struct_excessive_bools, reason = "each is a column of its own")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Server {
     /// Its name.

@@ -7,8 +7,8 @@ use netns_tests::three_nodes::VIP;
 use super::files::first_ports;
 use super::judge::{Breach, Kind, NEAR, Record};
 use super::story::Disturbance::{
-    BanHosts, ClosePort, FailCheck, FailedReload, Fill, HangWorkers, HastyReload, LoseApplication,
-    OwnReload, Reload, SlowReload, StallLog,
+    AddPort, BanHosts, ClosePort, FailCheck, FailedReload, Fill, HangWorkers, HastyReload,
+    LoseApplication, OwnReload, Reload, SlowReload, StallLog,
 };
 use super::story::{Feature, Proxy, Story};
 
@@ -34,6 +34,8 @@ pub(super) enum Excuse {
     PortNotCompared,
     /// limits.md: vipd does not see that a backup has lost a server that HAProxy does not check.
     ServerUnchecked,
+    /// checks.md: a backup may offer more than the holder for ten minutes.
+    ChangeUnderWay,
 }
 
 pub(super) fn excuse(record: &Record, story: &Story, breach: &Breach) -> Option<Excuse> {
@@ -58,6 +60,10 @@ pub(super) fn excuse(record: &Record, story: &Story, breach: &Breach) -> Option<
         && record.fails((VIP, first_ports(story)[0]).into(), &(at.before(NEAR)..at));
     let is_application_unwatched =
         suffers(&[LoseApplication]) && !story.has(Feature::ApplicationCheck);
+
+    let is_change_under_way = !has_had(holder, AddPort)
+        && (0..record.hosts).any(|host| has_had(host, AddPort))
+        && !record.holders.iter().any(|(since, host)| *since < at && has_had(*host, AddPort));
 
     let excuses = match breach.kind {
         Kind::Harm => {
@@ -106,6 +112,7 @@ pub(super) fn excuse(record: &Record, story: &Story, breach: &Breach) -> Option<
             let is_queue_unseen =
                 story.proxy == Proxy::Pool && !story.has(Feature::ApplicationCheck);
             vec![
+                (Excuse::ChangeUnderWay, is_change_under_way),
                 (Excuse::FullNginx, story.proxy == Proxy::Nginx && suffers(&[Fill])),
                 (Excuse::ServerQueue, is_queue_unseen && suffers(&[Fill])),
                 (Excuse::OtherBackend, is_application_unwatched && is_loss_unseen),

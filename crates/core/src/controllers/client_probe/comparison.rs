@@ -129,7 +129,16 @@ impl Comparison {
             || self.further_ports.contains_key(&(node, port))
     }
 
-    /// Whether the proxy of any node does.
+    /// Whether the node of this door has said that its proxy does not have the port.
+    pub(super) fn is_absent(&self, me: u64, door: Door) -> bool {
+        if door.node == me {
+            self.is_listed && !self.has_own_port(door.port)
+        } else {
+            self.other_ports.contains_key(&door.node) && !self.has_port(door.node, door.port)
+        }
+    }
+
+    /// Whether the proxy of any node has the port.
     pub(super) fn is_offered(&self, port: u16) -> bool {
         self.has_own_port(port) || self.other_ports.keys().any(|node| self.has_port(*node, port))
     }
@@ -224,7 +233,12 @@ impl Comparison {
     }
 
     /// Finds the differences. `enough` is the reply that a node must give, if any node does.
-    pub(super) fn compare(&mut self, now: Instant, enough: Reply) {
+    pub(super) fn compare(
+        &mut self,
+        now: Instant,
+        enough: Reply,
+        counts: impl Fn(&Self, Door) -> bool,
+    ) {
         // A port is open if any node gets through to it.
         let mut best = self.pass.found().clone();
         for ((_, door), (reply, _)) in &self.reports {
@@ -236,7 +250,7 @@ impl Comparison {
         for (&door, &reply) in best.iter().filter(|(_, reply)| **reply < enough) {
             let better =
                 of_all_nodes(&best, door.port, door.way).find(|(_, other)| **other > reply);
-            if let Some((better, _)) = better {
+            if let Some((better, _)) = better.filter(|_| counts(self, door)) {
                 let since = before.get(&door).map_or(now, |known| known.since);
                 self.differences.insert(door, Difference { reply, better: better.node, since });
             }
@@ -263,14 +277,34 @@ impl Comparison {
     }
 }
 
-/// The port that a `progress` check names as that of the clients.
-pub(super) fn named_port(host: &Host, group: &Group) -> Option<u16> {
-    let watched = host.config().watched_port(&group.config.name)?;
-    (watched.kind == PortKind::Named).then_some(watched.port)
-}
-
 /// The watched port, if clients use it whatever the hosts listen on.
 pub(super) fn expected_port(host: &Host, group: &Group) -> Option<u16> {
     let watched = host.config().watched_port(&group.config.name)?;
     matches!(watched.kind, PortKind::Named | PortKind::NameServer).then_some(watched.port)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_is_untested_if_it_is_silent_on_all_nodes_in_a_family_or_left_out() {
+        let (now, holder, backup) = (Instant::BOOT, 1, 2);
+        let mut comparison = Comparison::default();
+        comparison.set_own_ports(&[25, 80, 443, 993, 8080]);
+        assert_eq!(comparison.choose_ports(Some(443), None, 4), [443, 25, 80, 993]);
+
+        for (port, way, of_holder, of_backup) in [
+            (25, Way::Usual, Reply::Accepted, Reply::Nothing),
+            (80, Way::Usual, Reply::Nothing, Reply::Accepted),
+            (443, Way::Usual, Reply::Nothing, Reply::Nothing),
+            (993, Way::Usual, Reply::Accepted, Reply::Accepted),
+            (993, Way::Ipv6, Reply::Nothing, Reply::Nothing),
+        ] {
+            comparison.add_report(now, backup, Door { port, way, node: holder }, of_holder);
+            comparison.add_report(now, holder, Door { port, way, node: backup }, of_backup);
+        }
+        comparison.compare(now, Reply::Accepted, |_, _| true);
+        assert_eq!(comparison.untested(backup), [443, 993, 8080]);
+    }
 }

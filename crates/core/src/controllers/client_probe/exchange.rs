@@ -11,7 +11,7 @@ use vipd_formats::wire::peer::fact::Fact;
 use vipd_formats::wire::peer::notice::{MAX_PORTS, NoticeEntry, Reply};
 use vipd_formats::wire::peer::{Entry, Payload, name_hash};
 
-use crate::controllers::health::PeerHealth;
+use crate::controllers::health::{PeerHealth, keeps_its_ports};
 use crate::host::Host;
 
 use super::network::Network;
@@ -211,7 +211,14 @@ impl ClientProbe {
             if nodes.is_empty() {
                 probe.comparison.keep_own_differences(now, me);
             } else {
-                probe.comparison.compare(now, enough);
+                // A further port that a proxy does not have is a difference between the offers.
+                let (service, has_offers) =
+                    (probe.lookout.port(), !is_narrow && keeps_its_ports(host, group));
+                probe.comparison.compare(now, enough, |comparison, door| {
+                    let is_absent =
+                        has_offers && Some(door.port) != service && comparison.is_absent(me, door);
+                    !is_absent && group.config.compares(&door.port.to_string())
+                });
             }
             probe.comparison.review_own(now, me, holder, &ports, enough);
         }
@@ -219,7 +226,6 @@ impl ClientProbe {
 
     /// The ports of a group's proxy about which nothing is known on a node. Usually they are closed between all
     /// hosts, as behind a CDN.
-    #[allow(dead_code, reason = "the verdict does not ask yet")]
     pub(crate) fn untested_ports(&self, group: GroupId, node: &str) -> Vec<u16> {
         self.groups
             .get(&group)

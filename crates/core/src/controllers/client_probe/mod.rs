@@ -487,7 +487,9 @@ impl ClientProbe {
             }
             probe.lookout.set_refusal(refusal.unwrap_or(Refusal::Answer));
 
-            probe.lookout.review_closed(now, refusal.is_some(), is_offered);
+            let is_compared =
+                probe.lookout.port().is_some_and(|port| group.config.compares(&port.to_string()));
+            probe.lookout.review_closed(now, refusal.is_some() && is_compared, is_offered);
             if let Some((closed, _)) = probe.lookout.closed() {
                 tell_voters(host, ProbeReport::Closed(closed), out);
             }

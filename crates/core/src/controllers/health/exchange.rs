@@ -154,7 +154,7 @@ mod tests {
                 match entry {
                     _ if sent == 100 || sent == 300 => {}
                     OfferEntry::Current { hash, length } => {
-                        queue.extend(receiver.on_current(now, hash, length))
+                        queue.extend(receiver.on_current(now, hash, length));
                     }
                     OfferEntry::Ask { hash, offset } => queue.extend(sender.answer(hash, offset)),
                     OfferEntry::Part { hash, offset, piece } => {

@@ -26,6 +26,8 @@ use crate::parts::offer::findings::Findings;
 
 use exchange::{Fetched, Published};
 
+pub(crate) use offers::keeps_its_ports;
+
 /// How often the health is sent.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The minimum time between two messages, however much changes.

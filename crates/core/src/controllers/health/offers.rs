@@ -47,7 +47,7 @@ impl PeerHealth {
 
         match entry {
             OfferEntry::Ask { hash, offset } => {
-                out.extend(self.published.answer(hash, offset).map(send))
+                out.extend(self.published.answer(hash, offset).map(send));
             }
             OfferEntry::Current { hash, length } => {
                 out.extend(node.offers.on_current(now, hash, length).map(send));
@@ -66,7 +66,7 @@ impl PeerHealth {
     }
 
     /// Whether a node that runs sends no offers.
-    pub(crate) fn is_any_node_mute(&self, host: &Host, now: Instant) -> bool {
+    fn is_any_node_mute(&self, host: &Host, now: Instant) -> bool {
         present(host, now).filter_map(|node| self.nodes.get(node.index())).any(|node| {
             !node.offers.is_announced(now)
                 && node.results.values().any(|(at, _)| now <= *at + LIFETIME)

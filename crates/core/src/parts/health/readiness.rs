@@ -37,6 +37,7 @@ pub(crate) enum Contact {
 }
 
 /// What is known about this host, and how it compares with the holder.
+#[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 #[derive(Clone, Copy)]
 pub(crate) struct Evidence<'a> {
     pub(crate) contact: Contact,

@@ -57,12 +57,16 @@ pub(crate) struct OfBackup {
     lost: Option<Since<Names>>,
     surplus: Option<Since<Absent>>,
     lost_on_holder: Option<Since<Names>>,
+    /// The holder has closed a port that is still open here. Clients may be using that.
+    keeps_closed_port: bool,
     pub(crate) is_on_purpose: bool,
     relief: BTreeMap<Box<str>, Relief>,
 }
 
 impl OfBackup {
-    fn update(&mut self, now: Instant, found: Comparison) {
+    fn update(&mut self, now: Instant, found: Comparison, has_holder_closed_port: bool) {
+        self.keeps_closed_port =
+            (self.keeps_closed_port || has_holder_closed_port) && !found.surplus.ports.is_empty();
         Since::renew(&mut self.absent, now, shorten(&found.absent));
         Since::renew(&mut self.lost, now, names(&found.lost));
         Since::renew(&mut self.surplus, now, shorten(&found.surplus));
@@ -135,6 +139,10 @@ impl Findings {
             *self = Self { is_current: true, former, ..Self::default() };
         }
 
+        let earlier_ports = self.scene.as_ref().and_then(|earlier| earlier.holder.1.ports.as_ref());
+        let has_closed_port =
+            earlier_ports.zip(offer.ports.as_ref()).is_some_and(|(old, new)| !old.is_subset(new));
+
         self.backups.retain(|node, _| scene.backups.contains_key(node));
         let mut elsewhere = BTreeSet::new();
         for (node, of_backup) in &scene.backups {
@@ -145,7 +153,7 @@ impl Findings {
 
             let is_working = of_backup.haproxies.values().any(|one| one.has_server.is_some());
             elsewhere.extend(found.lost_on_holder.iter().filter(|_| is_working).cloned());
-            self.backups.entry(*node).or_default().update(now, found);
+            self.backups.entry(*node).or_default().update(now, found, has_closed_port);
         }
 
         self.review_holder(now, offer, &scene.rules, &elsewhere);
@@ -189,8 +197,15 @@ impl Findings {
 
     /// What only this backup offers, once that is no longer the beginning of a change.
     pub(crate) fn overdue_surplus(&self, now: Instant, node: VoterIx) -> Option<&Since<Absent>> {
-        let patience = if self.former == Some(node) { Duration::ZERO } else { ROLLOUT_TIME };
-        self.of_backup(node)?.surplus.as_ref()?.after(now, patience)
+        let found = self.of_backup(node)?;
+        let patience = if self.former == Some(node) {
+            Duration::ZERO
+        } else if found.keeps_closed_port {
+            LISTING_SPREAD
+        } else {
+            ROLLOUT_TIME
+        };
+        found.surplus.as_ref()?.after(now, patience)
     }
 
     /// Whether `holder` may give way if this check finds no server there. Any backup could get the address,

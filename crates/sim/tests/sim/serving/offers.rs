@@ -82,6 +82,17 @@ fn a_change_that_begins_on_a_backup_raises_nothing_for_ten_minutes() {
 }
 
 #[test]
+fn a_port_that_the_holder_closes_is_missed_within_seconds() {
+    let [mut story, _] = Story::with_one_site();
+    story.nodes().for_each(|host| story.lists(host, &[80, 443], &["shop"]));
+    story.pass(5 * S);
+
+    story.lists(0, &[80], &["shop"]);
+    story.pass(8 * S);
+    assert!(story.world.condition(1, "holder-lacks").unwrap().contains("the port 443"));
+}
+
+#[test]
 fn a_failover_passes_over_the_backup_that_lacks_a_site() {
     let [_, mut story] = Story::with_one_site();
     story.lists(1, &[80], &[]);
