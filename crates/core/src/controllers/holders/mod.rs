@@ -273,20 +273,20 @@ impl Holders {
             let is_stranger = matches!(elsewhere, Some(Holder::Router(_)));
             let is_claim = is_stranger
                 && is_advertising(now, known.holder, patience, &host.peers, host.config());
-            if known.held != held || (is_new && !is_claim) {
-                changed.push((*id, known.held, held, heard));
+            let successor = heard.filter(|_| is_new && !is_claim);
+            if known.held != held || successor.is_some() {
+                changed.push((*id, known.held, held, successor));
             }
         }
-        for (id, before, held, heard) in changed {
-            if before == held {
-                self.record_other_router(host, now, id, heard, out);
-                continue;
+        for (id, before, held, successor) in changed {
+            if before != held {
+                self.groups.entry(id).or_default().held = held;
+                match held {
+                    Some(since) => self.record_takeover(host, fencing, now, id, since, out),
+                    None => self.record_release(host, fencing, now, id, before, out),
+                }
             }
-            self.groups.entry(id).or_default().held = held;
-            match held {
-                Some(since) => self.record_takeover(host, fencing, now, id, since, out),
-                None => self.record_release(host, fencing, now, id, before, out),
-            }
+            self.record_other_router(host, now, id, successor, out);
         }
         if self.due.is_some() {
             self.finish_moves(host, fencing, now, out);
