@@ -552,7 +552,7 @@ fn keepalived_comes_back_if_vipd_cannot_start() -> Result {
     assert!(scene.type_line(0, &format!("! {migrate}")).contains("hap2:/etc/keepalived/web.part:"));
     holder.sh("sed -i '$d' /root/hap2/web.part; chmod 777 /etc/keepalived/notify");
     assert!(scene.type_line(0, &format!("! {migrate}")).contains("chmod"));
-    holder.sh("chmod 755 /etc/keepalived/notify; [ -z \"$(ls /etc/vipd)\" ]");
+    holder.sh("chmod 755 /etc/keepalived/notify; [ \"$(ls /etc/vipd)\" = allowed ]");
 
     let drop_in = "/etc/systemd/system/vipd.service.d/broken.conf";
     holder.write(drop_in, b"[Service]\nExecStart=\nExecStart=/bin/false\n", 0o644).expect("a file");

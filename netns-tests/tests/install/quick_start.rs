@@ -122,7 +122,7 @@ fn join(machine: &Machine, printed: &str) {
 
 fn assert_refused(machine: &Machine, line: &str, cause: &str) {
     assert!(type_line(machine, &format!("! {line}")).contains(cause), "{cause}");
-    assert_eq!(machine.sh("ls /etc/vipd; ! systemctl -q is-enabled vipd"), "");
+    assert_eq!(machine.sh("ls /etc/vipd; ! systemctl -q is-enabled vipd"), "allowed");
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn a_third_host_joins_with_its_first_token_after_each_failure() -> Result {
     let printed = type_line(three, &format!("! {line}"));
     assert!(printed.contains("192.168.34.134, the address of this host, is a lease"), "{printed}");
     assert!(printed.contains("cannot connect to TCP port 8112 of this host"), "{printed}");
-    assert_eq!(three.sh("ls /etc/vipd; ! systemctl -q is-enabled vipd"), "");
+    assert_eq!(three.sh("ls /etc/vipd; ! systemctl -q is-enabled vipd"), "allowed");
     let mut rules = printed.lines().filter(|line| line.starts_with("  sudo ufw"));
     assert!(
         rules.clone().count() > 0 && rules.all(|rule| for_new_host.contains(rule)),
