@@ -12,6 +12,8 @@ use crate::parts::out::Out;
 use crate::parts::pair::PairPeer;
 use crate::parts::vrrp::router::RouterSettings;
 
+use crate::parts::health::damping::Streak;
+
 use super::{Group, State};
 
 /// The settings of a group.
@@ -58,7 +60,10 @@ impl Group {
         }
         let advertises_anew = self.router.configure(router) || self.config != was;
 
-        self.health.configure(now, &checks);
+        if self.health.configure(now, &checks) {
+            // The earlier failures may have been mistakes in the file.
+            self.fitness.streak = Streak::default();
+        }
         self.health.tie_to_proxy(&self.config, settings.own_address);
         self.fitness.configure(&self.config, &checks);
         self.departure.configure(settings.graceful);

@@ -236,10 +236,10 @@ impl Health {
         health
     }
 
-    /// Changes the checks. Those with unchanged settings keep their state.
-    pub(crate) fn configure(&mut self, now: Instant, checks: &[config::Check]) {
+    /// Changes the checks. Those with unchanged settings keep their state. Returns whether any has changed.
+    pub(crate) fn configure(&mut self, now: Instant, checks: &[config::Check]) -> bool {
         if self.checks.iter().map(|check| &check.config).eq(checks) {
-            return;
+            return false;
         }
         let mut was = std::mem::take(&mut self.checks);
         let state = |check: &config::Check| {
@@ -248,6 +248,7 @@ impl Health {
         };
         self.checks = checks.iter().map(state).collect();
         self.recheck = None;
+        true
     }
 
     pub(crate) fn checks(&self) -> &[CheckState] {

@@ -140,7 +140,15 @@ fn a_healthy_backup_is_ready_within_seconds_of_its_boot_and_nobody_is_alerted() 
             assert!(story.verdict(story.used()).outlook.contains("changing"));
 
             story.pass(8 * S);
-            story.assert_safe();
+            if firewall == Drops::Nothing {
+                story.assert_safe();
+            } else {
+                let group = story.verdict(story.used());
+                assert!(
+                    group.state == State::Ok && group.outlook.contains("untested"),
+                    "{group:#?}"
+                );
+            }
             story.pass(60 * S);
             assert_eq!(story.receiver.received.len(), alerts);
         }
