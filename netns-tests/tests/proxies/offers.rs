@@ -123,6 +123,12 @@ fn a_backend_or_port_that_the_backup_lacks_is_not_safe_unless_it_is_exempt() -> 
     pause(2 * SPREAD);
     site.assert_safe();
 
+    let add =
+        "printf 'backend wiki\\n server a 127.0.0.1:8000 check\\n' >>/etc/haproxy/haproxy.cfg";
+    let said = site.refusal_after(holder, &format!("{add}; systemctl reload haproxy"));
+    assert!(said.contains("lacks the backend wiki"), "{said}");
+    site.machines[backup].sh(&format!("{add}; systemctl reload haproxy; vipctl wait"));
+
     let add = "printf 'listen blog\\n bind :81\\n server a 127.0.0.1:8000 check\\n' >>/etc/haproxy/haproxy.cfg";
     let said = site.refusal_after(holder, &format!("{add}; systemctl reload haproxy"));
     assert!(said.contains("lacks the backend blog, and the port 81"), "{said}");
@@ -155,6 +161,23 @@ fn a_holder_without_servers_gives_way_to_a_backup_that_keeps_its_orders() -> Res
     site.order(backup, "set server shop/a weight 0");
     site.wait_holder(backup)?;
     site.wait_served("shop")
+}
+
+#[test]
+fn a_window_that_begins_with_a_reload_outlasts_a_restart_of_the_application_and_of_vipd() -> Result
+{
+    let site = Site::with("window", 2, HAPROXY, "")?;
+    let ((holder, _), changes) = (site.settle(), site.changes());
+
+    let orders = "echo 'set server shop/a state drain; set server shop/b state maint'";
+    site.machines[holder]
+        .sh(&format!("systemctl reload haproxy; {orders} | socat - /run/haproxy/admin.sock"));
+    for step in ["true", "app stop 8000; sleep 4; app start 8000", "systemctl restart vipd"] {
+        site.machines[holder].sh(step);
+        pause(PATIENCE);
+        assert_eq!((site.changes(), site.status_of("shop")), (changes, Some(503)), "{step}");
+    }
+    Ok(())
 }
 
 #[test]
@@ -193,6 +216,7 @@ fn a_backend_that_all_hosts_lose_is_a_warning_once_it_fails_a_request() -> Resul
     let ((holder, _), changes) = (site.settle(), site.changes());
 
     site.machines.iter().for_each(|machine| drop(machine.sh("app stop 8002")));
+    site.machines[holder].sh("app start 8402; sleep 7; app stop 8402; sleep 7");
     for _ in 0..SPREAD.as_secs() {
         assert_eq!(site.status_of("moved"), Some(200));
         site.status_of("certbot");

@@ -3,7 +3,7 @@
 //! One table does not show whether an operator has taken a server out or HAProxy has started that way,
 //! whether a backend has ever worked, or whether clients ask for it. That takes the tables before it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use vipd_formats::wire::offer::{Backend, Backends, ServerState};
 
 /// For so long after its last failed request, a backend counts as one that clients ask for.
 const ASKED_FOR: Duration = Duration::from_mins(5);
-/// Within so many seconds, a new HAProxy has checked its servers, and vipd has had a first look after a boot.
-const START_SECONDS: u64 = 60;
+/// A server that comes up later has served once it has stayed for this long. That of certbot does not.
+const PROVEN_AFTER: Duration = Duration::from_mins(1);
 
 /// What the tables of one HAProxy have shown.
 #[derive(Debug, Default)]
@@ -26,10 +26,15 @@ pub struct ServerHistory {
 }
 
 /// What is remembered of a backend besides the states of its servers.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 struct Past {
+    /// The servers that an operator has taken out. HAProxy does not show DRAIN while a check fails.
+    orders: BTreeSet<String>,
     has_had_weight: bool,
-    has_had_server_up: bool,
+    has_served: bool,
+    /// It has been seen with failed servers only.
+    has_been_down: bool,
+    up_since: Option<Instant>,
     failed_requests: u64,
     asked_at: Option<Instant>,
 }
@@ -37,19 +42,29 @@ struct Past {
 /// How a table relates to the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Look {
-    /// vipd has just started. If HAProxy has long run and has no server in use, a maintenance window may
-    /// have spanned its last reload.
+    /// vipd has just started. If HAProxy has no server in use, a maintenance window may have spanned its last
+    /// reload.
     First {
         may_be_window: bool,
     },
     SameProcess,
-    NewProcess,
+    NewProcess {
+        may_load_state: bool,
+    },
 }
 
 impl ServerHistory {
+    /// Whether HAProxy was reloaded or restarted since the last table.
+    pub fn is_of_new_process(&self, table: &Table) -> bool {
+        // In a container, a new process may get the same number.
+        let is_new = |(old, new): (Process, Process)| new.pid != old.pid || new.uptime < old.uptime;
+        self.process.zip(table.process).is_some_and(is_new)
+    }
+
     /// Takes the next table. If nothing has changed, the result is the same allocation as before.
-    pub fn follow(&mut self, now: Instant, table: &Table) -> Arc<Backends> {
-        let look = self.relate(table);
+    /// `may_load_state` says whether a new process may have read a state file.
+    pub fn follow(&mut self, now: Instant, table: &Table, may_load_state: bool) -> Arc<Backends> {
+        let look = self.relate(table, may_load_state);
         let uptime = table.process.map_or(0, |process| process.uptime);
         let mut pasts = std::mem::take(&mut self.pasts);
 
@@ -69,19 +84,15 @@ impl ServerHistory {
         Arc::clone(self.offered.insert(same.unwrap_or_else(|| Arc::new(offered))))
     }
 
-    fn relate(&self, table: &Table) -> Look {
-        if self.offered.is_none() {
-            let is_old = table.process.is_none_or(|process| process.uptime >= START_SECONDS);
-            let is_in_use = |server: &Server| {
-                server.has_weight && !matches!(server.state, State::Down | State::Maintenance)
-            };
-            return Look::First { may_be_window: is_old && !table.servers().any(is_in_use) };
-        }
+    fn relate(&self, table: &Table, may_load_state: bool) -> Look {
+        let is_in_use = |server: &Server| {
+            server.has_weight && !matches!(server.state, State::Down | State::Maintenance)
+        };
 
-        // In a container, a new process may get the same number.
-        let is_new = |(old, new): (Process, Process)| new.pid != old.pid || new.uptime < old.uptime;
-        if self.process.zip(table.process).is_some_and(is_new) {
-            Look::NewProcess
+        if self.offered.is_none() {
+            Look::First { may_be_window: !table.servers().any(is_in_use) }
+        } else if self.is_of_new_process(table) {
+            Look::NewProcess { may_load_state }
         } else {
             Look::SameProcess
         }
@@ -96,7 +107,8 @@ impl Past {
         found: &haproxy::Backend,
         before: Option<&Backend>,
     ) -> Backend {
-        self.has_had_weight |= found.servers.iter().any(|server| server.has_weight);
+        self.has_had_weight |=
+            found.has_balanced || found.servers.iter().any(|server| server.has_weight);
 
         let mut backend = Backend::default();
         for server in &found.servers {
@@ -104,17 +116,22 @@ impl Past {
             let state = self.judge(server, was, look, uptime);
             let kind = if server.is_backup { &mut backend.spares } else { &mut backend.servers };
             kind.insert(server.name.clone(), state);
-
-            // A server that had been down from the start would have failed its first check.
-            let has_failed_late = state == ServerState::Failed
-                && server.state == State::Down
-                && server.age.is_some_and(|age| age.saturating_add(START_SECONDS) < uptime);
-            let is_first = matches!(look, Look::First { .. });
-            self.has_had_server_up |= state == ServerState::Up || (is_first && has_failed_late);
         }
+        self.orders.retain(|name| backend.state_of(name).is_some_and(ServerState::is_out));
+
+        // HAProxy knows for how long a server was up before vipd started.
+        let has_long_been_up = |server: &Server| {
+            server
+                .downtime
+                .is_some_and(|down| uptime.saturating_sub(down) >= PROVEN_AFTER.as_secs())
+        };
+        self.has_served |=
+            matches!(look, Look::First { .. }) && found.servers.iter().any(has_long_been_up);
+        self.follow_service(now, &backend);
+        backend.was_served =
+            self.has_served && backend.servers.values().all(|state| state.is_out());
 
         // Requests that failed while the last server died show nothing.
-        let is_empty = |backend: &Backend| backend.all().all(|(_, state)| state.is_out());
         let counted = std::mem::replace(&mut self.failed_requests, found.failed_requests);
         let has_failed_more = look == Look::SameProcess && found.failed_requests > counted;
         if !is_empty(&backend) {
@@ -122,15 +139,21 @@ impl Past {
         } else if has_failed_more && before.is_some_and(is_empty) {
             self.asked_at = Some(now);
         }
-
         backend.is_asked = self.asked_at.is_some_and(|at| now < at + ASKED_FOR);
-        backend.was_served =
-            self.has_had_server_up && backend.servers.values().all(|state| state.is_out());
         backend
     }
 
+    fn follow_service(&mut self, now: Instant, backend: &Backend) {
+        let has = |wanted| backend.all().any(|(_, state)| state == wanted);
+        self.up_since = has(ServerState::Up).then(|| self.up_since.unwrap_or(now));
+        self.has_been_down |= is_empty(backend) && has(ServerState::Failed);
+
+        let is_proven = |since| !self.has_been_down || now >= since + PROVEN_AFTER;
+        self.has_served |= self.up_since.is_some_and(is_proven);
+    }
+
     fn judge(
-        self,
+        &mut self,
         server: &Server,
         was: Option<ServerState>,
         look: Look,
@@ -139,8 +162,11 @@ impl Past {
         // In a backend without any weight, `use-server` may lead clients to the servers.
         let has_lost_weight = !server.has_weight && self.has_had_weight;
         if server.is_taken_out || (has_lost_weight && !server.has_agent) {
-            let is_order = is_order(server, was, look, uptime);
-            return if is_order { ServerState::TakenOut } else { ServerState::Disabled };
+            if !self.orders.contains(&server.name) && !is_new_order(server, was, look, uptime) {
+                return ServerState::Disabled;
+            }
+            self.orders.insert(server.name.clone());
+            return ServerState::TakenOut;
         }
 
         match server.state {
@@ -158,19 +184,25 @@ impl Past {
     }
 }
 
-/// Whether an operator has put a server into its state. What a new HAProxy has from its file or from a state
-/// file is an order only if it stood before.
-fn is_order(server: &Server, was: Option<ServerState>, look: Look, uptime: u64) -> bool {
-    // Both times are in whole seconds. A new weight does not renew the age.
-    let came_after_start =
-        server.is_taken_out && server.age.is_some_and(|age| age.saturating_add(1) < uptime);
+fn is_empty(backend: &Backend) -> bool {
+    backend.all().all(|(_, state)| state.is_out())
+}
 
-    match (look, was) {
-        (_, Some(ServerState::TakenOut)) => true,
-        (Look::First { may_be_window }, _) => came_after_start || may_be_window,
-        (Look::NewProcess, _) => came_after_start,
+/// Whether an operator has put a server into its state since the last table. What a new HAProxy has from its
+/// file or from a state file is no order.
+fn is_new_order(server: &Server, was: Option<ServerState>, look: Look, uptime: u64) -> bool {
+    // Both times are in whole seconds. A new weight does not renew the age.
+    let is_younger =
+        server.is_taken_out && server.age.is_some_and(|age| age.saturating_add(1) < uptime);
+    // The file knows no DRAIN, and a server that it disables has never gone down.
+    let is_not_from_file =
+        server.is_taken_out && (server.state == State::Down || server.has_gone_down);
+
+    match look {
+        Look::First { may_be_window } => is_younger || may_be_window,
+        Look::NewProcess { may_load_state } => is_younger || (is_not_from_file && !may_load_state),
         // A server that is added at run time begins in MAINT. One that had failed was lost before its order.
-        (Look::SameProcess, was) => was.is_some_and(|was| !was.is_out()),
+        Look::SameProcess => was.is_some_and(|was| !was.is_out()),
     }
 }
 
@@ -184,11 +216,11 @@ mod tests {
         let rows = servers.iter().enumerate().map(|(n, server)| {
             let (server, check) =
                 server.strip_prefix("new ").map_or((*server, "L4OK"), |s| (s, "INI"));
-            format!("b,s{n},{server},0,{check},2\n")
+            format!("b,s{n},{server},0,{check},2,0,0\n")
         });
         let text = format!(
             "Name: HAProxy\nPid: {pid}\nUptime_sec: {uptime}\n\n\
-             # pxname,svname,status,weight,lastchg,econ,check_status,type\n{}b,BACKEND,UP,1,1,{failed},,1\n",
+             # pxname,svname,status,weight,lastchg,econ,check_status,type,chkdown,lbtot\n{}b,BACKEND,UP,1,1,{failed},,1,0,0\n",
             rows.collect::<Vec<_>>().concat()
         );
         Table::read(&text).unwrap()
@@ -197,7 +229,7 @@ mod tests {
     fn after(tables: &[Table]) -> Backend {
         let mut history = ServerHistory::default();
         let offers: Vec<_> =
-            tables.iter().map(|table| history.follow(Instant::BOOT, table)).collect();
+            tables.iter().map(|table| history.follow(Instant::BOOT, table, true)).collect();
         offers.last().unwrap()["b"].clone()
     }
 
@@ -222,7 +254,46 @@ mod tests {
         assert_eq!(states(&[table(1, 100, 0, &["MAINT,1,5", "UP,1,100"])]), [TakenOut, Up]);
         assert_eq!(states(&[table(1, 100, 0, &["MAINT,1,100"])]), [TakenOut]);
         assert_eq!(states(&[table(1, 100, 0, &["MAINT,1,100", "UP,1,100"])]), [Disabled, Up]);
-        assert_eq!(states(&[table(1, 2, 0, &["MAINT,1,2"])]), [Disabled], "as in a boot");
+        assert_eq!(states(&[table(1, 2, 0, &["MAINT,1,2"])]), [TakenOut], "just after a reload");
+    }
+
+    #[test]
+    fn an_order_outlasts_a_restart_of_the_drained_application() {
+        let steps = ["UP,1,9", "DRAIN,1,0", "DOWN,1,0", "DRAIN,1,0"];
+        assert_eq!(states(&steps.map(|step| table(1, 100, 0, &[step]))), [TakenOut]);
+
+        let steps = ["UP,1,9", "DRAIN,1,0", "UP,1,0", "DOWN,1,0", "MAINT,1,0"];
+        assert_eq!(states(&steps.map(|step| table(1, 100, 0, &[step]))), [Disabled]);
+    }
+
+    #[test]
+    fn an_order_straight_after_a_reload_counts_unless_a_state_file_may_have_given_it() {
+        for (may_load_state, has_gone_down, state) in
+            [(false, true, TakenOut), (false, false, Disabled), (true, true, Disabled)]
+        {
+            let mut history = ServerHistory::default();
+            history.follow(Instant::BOOT, &table(1, 100, 0, &["UP,1,100"]), false);
+
+            let mut reloaded = table(2, 0, 0, &["MAINT,1,0"]);
+            reloaded.backends[0].servers[0].has_gone_down = has_gone_down;
+            assert_eq!(
+                history.follow(Instant::BOOT, &reloaded, may_load_state)["b"].state_of("s0"),
+                Some(state)
+            );
+        }
+    }
+
+    #[test]
+    fn what_haproxy_has_counted_outlasts_a_restart_of_vipd() {
+        let mut weightless = table(1, 500, 0, &["UP,0,500"]);
+        weightless.backends[0].has_balanced = true;
+        assert_eq!(states(&[weightless]), [TakenOut]);
+
+        for (downtime, was_served) in [(9, true), (488, false)] {
+            let mut lost = table(1, 500, 0, &["DOWN,1,9"]);
+            lost.backends[0].servers[0].downtime = Some(downtime);
+            assert_eq!(after(&[lost]).was_served, was_served);
+        }
     }
 
     #[test]
@@ -246,7 +317,6 @@ mod tests {
         let idle = after(&[up(), down(3), down(3)]);
         assert!(idle.was_served && !idle.is_asked);
         assert!(after(&[up(), down(3), down(4), down(4)]).is_asked);
-        assert!(!after(&[down(3), down(4)]).was_served, "as that of certbot");
-        assert!(after(&[table(1, 500, 0, &["DOWN,1,9"])]).was_served, "before vipd started");
+        assert!(!after(&[down(3), up(), down(3), down(4)]).was_served, "as that of certbot");
     }
 }

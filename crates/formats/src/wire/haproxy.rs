@@ -27,6 +27,8 @@ pub struct Backend {
     pub name: String,
     /// How many requests have got no connection to a server, also because there was none.
     pub failed_requests: u64,
+    /// Whether HAProxy has chosen a server for a request, which it does only by weight.
+    pub has_balanced: bool,
     /// Its servers.
     pub servers: Vec<Server>,
 }
@@ -50,6 +52,10 @@ pub struct Server {
     pub has_weight: bool,
     /// For how many seconds it has had its state.
     pub age: Option<u64>,
+    /// Whether it has gone down or into MAINT in this process. That is not counted without a check.
+    pub has_gone_down: bool,
+    /// For how many seconds it has been down altogether.
+    pub downtime: Option<u64>,
 }
 
 /// The state of a server.
@@ -144,6 +150,7 @@ fn backends(text: &str) -> Result<Vec<Backend>, Error> {
         let Some(backend) = found.last_mut() else { continue };
         if kind == BACKEND {
             backend.failed_requests = count(columns.failed).unwrap_or_default();
+            backend.has_balanced = count(columns.balanced) > Some(0);
             continue;
         }
 
@@ -160,6 +167,8 @@ fn backends(text: &str) -> Result<Vec<Backend>, Error> {
             has_agent,
             has_weight: count(columns.weight) != Some(0),
             age: count(columns.age),
+            has_gone_down: count(columns.downs) > Some(0),
+            downtime: count(columns.downtime),
         });
     }
 
@@ -200,6 +209,9 @@ struct Columns {
     age: Option<usize>,
     weight: Option<usize>,
     failed: Option<usize>,
+    balanced: Option<usize>,
+    downs: Option<usize>,
+    downtime: Option<usize>,
 }
 
 impl Columns {
@@ -217,6 +229,9 @@ impl Columns {
             age: column("lastchg"),
             weight: column("weight"),
             failed: column("econ"),
+            balanced: column("lbtot"),
+            downs: column("chkdown"),
+            downtime: column("downtime"),
         })
     }
 }

@@ -5,12 +5,13 @@ use std::path::PathBuf;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
-use vipd_data::progress::{Clues, ServerHistory, Sign};
+use tokio::task::spawn_blocking;
+use vipd_data::progress::{Clues, ServerHistory, Sign, Watched};
 use vipd_formats::wire::haproxy::{State, Table};
 
 use crate::net::unix_sessions;
-use crate::system::clock;
 use crate::system::reason::reason;
+use crate::system::{clock, file};
 
 use super::{Kind, Limit, ProbeError, ProbeResult};
 
@@ -29,11 +30,19 @@ pub(super) struct Haproxy {
     backend: Option<(String, u32)>,
     clues: Clues,
     history: ServerHistory,
+    /// HAProxy's configuration.
+    file: Option<PathBuf>,
 }
 
 impl Haproxy {
     pub(super) fn new(socket: PathBuf, backend: Option<(String, u32)>) -> Self {
-        Self { socket, backend, clues: Clues::default(), history: ServerHistory::default() }
+        Self {
+            socket,
+            backend,
+            clues: Clues::default(),
+            history: ServerHistory::default(),
+            file: None,
+        }
     }
 
     async fn ask(&self, question: &str) -> io::Result<String> {
@@ -82,6 +91,15 @@ impl Haproxy {
         Ok(Table::read(&answer).map_err(|e| e.to_string())?)
     }
 
+    /// Whether HAProxy may read a state file when it starts.
+    async fn may_load_state(&self, limit: &mut Limit) -> bool {
+        let Some(path) = self.file.clone() else { return true };
+        let reading = spawn_blocking(move || file::read_text(&path, MAX_ANSWER));
+
+        let text = limit.run(reading, "HAProxy's file cannot be read").await;
+        !matches!(text, Ok(Ok(Ok(text))) if !text.contains("load-server-state-from-file"))
+    }
+
     /// The table of one backend.
     ///
     /// HAProxy answers for the first section with that name, which may be a frontend, and else reads
@@ -105,7 +123,9 @@ impl Kind for Haproxy {
             self.table_of(&name, limit).await?
         } else {
             let table = self.table(ALL, limit).await?;
-            self.clues.backends = Some(self.history.follow(clock::now(), &table));
+            let may_load_state =
+                self.history.is_of_new_process(&table) && self.may_load_state(limit).await;
+            self.clues.backends = Some(self.history.follow(clock::now(), &table, may_load_state));
             table
         };
 
@@ -115,6 +135,10 @@ impl Kind for Haproxy {
             self.clues.sign = Some(Sign::NotCheckedYet);
         }
         result
+    }
+
+    fn watch(&mut self, watched: &Watched) {
+        self.file.clone_from(&watched.file);
     }
 
     fn clues(&self) -> Clues {
