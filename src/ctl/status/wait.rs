@@ -46,8 +46,8 @@ struct Confirmation {
 }
 
 impl Confirmation {
-    /// See [`readiness`]. There is no summary yet if it has to be confirmed.
-    fn follow(&mut self, status: &Status) -> Result<Option<Summary>, String> {
+    /// See [`readiness`]. There is no summary yet if it has to be confirmed, and there is time for that.
+    fn follow(&mut self, status: &Status, is_time_up: bool) -> Result<Option<Summary>, String> {
         let since = *self.first_answer.get_or_insert(status.now);
         let has_looked = self.has_looked || status.offer_read.is_none();
         self.has_looked =
@@ -60,7 +60,7 @@ impl Confirmation {
 
         let summary = readiness(status, since)?;
         let is_known_to_all = self.last_unready.is_none_or(|at| status.now >= at + NEWS_TIME);
-        Ok((has_looked && is_known_to_all).then_some(summary))
+        Ok((is_time_up || (has_looked && is_known_to_all)).then_some(summary))
     }
 }
 
@@ -74,12 +74,12 @@ pub(in crate::ctl) async fn wait(common: &Common, timeout: Duration) -> Result<u
         // The directory of a witness appears only when it starts.
         let socket = if is_witness(common) { common.witness_socket() } else { common.socket() };
         let (awaited, failure) = match Client::new(socket).status().await {
-            Ok(status) => match confirmation.follow(&status) {
+            Ok(status) => match confirmation.follow(&status, clock::now() >= began + timeout) {
                 Ok(Some(_)) if awaits_key(&status, key_examined_at) => {
                     let awaited = "vipd has not examined the changed cluster key yet";
                     (awaited.to_owned(), Failure::Other(awaited.to_owned()))
                 }
-                // All is ready so far, so neither a message nor the time limit is due.
+                // All is ready so far, so no message is due.
                 Ok(None) => {
                     tokio::time::sleep(PAUSE).await;
                     continue;

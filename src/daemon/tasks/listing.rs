@@ -9,7 +9,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
 use vipd_data::event::{Event, ProbeEvent};
 use vipd_data::progress::Listener;
-use vipd_data::status::Status;
+use vipd_data::status::{CheckStatus, Status};
 use vipd_formats::config::{Config, Group, Probe, Proxy, Run};
 use vipd_formats::types::Instant;
 use vipd_formats::wire::offer::Listing;
@@ -47,7 +47,11 @@ impl Freshness {
         let runs = checks.filter(|check| !check.idle && asks_haproxy(&check.name));
 
         let listed_at = is_needed(config).then(|| *self.listed_at.borrow());
-        status.offer_read = runs.filter_map(|check| check.last).chain(listed_at).min();
+        // A new HAProxy gives no result until it has checked its servers.
+        let read_at = |check: &CheckStatus| {
+            check.last.filter(|_| check.passed.is_some()).unwrap_or(Instant::BOOT)
+        };
+        status.offer_read = runs.map(read_at).chain(listed_at).min();
     }
 }
 
@@ -126,8 +130,10 @@ impl Lister {
             let unit = group.proxy.as_ref().and_then(Proxy::unit);
             let cgroup = unit.and_then(|unit| Cgroup::of_unit(unit).ok()).map(|cgroup| cgroup.id);
             let is_of_proxy = |listener: &&Listener| {
+                // An FTP server opens a port for each transfer, which awaits a single client.
+                let is_lasting = listener.backlog > 1;
                 Some(listener.address.port()) == checked
-                    || (cgroup.is_some() && listener.cgroup == cgroup)
+                    || (cgroup.is_some() && listener.cgroup == cgroup && is_lasting)
             };
             let own: Vec<_> = listeners.iter().filter(is_of_proxy).collect();
 
