@@ -137,11 +137,13 @@ fn the_manuals_lines_for_the_list_of_root_work_under_a_strict_umask() -> Result 
     let (_, lines) = blocks.iter().find(|(_, text)| text.contains("/allowed")).expect("a block");
     let lines = lines.replace("$ ", "");
 
-    type_line(web1, lines.lines().next().expect("a line"));
-    let refusal = web1.sh("runuser -u vipd -- vipctl check 2>&1 || true");
-    assert!(refusal.contains("chmod 640 /etc/vipd/allowed"), "{refusal}");
-
     type_line(web1, &lines);
-    web1.sh("runuser -u vipd -- cat /etc/vipd/allowed");
+    web1.sh(
+        "runuser -u vipd -- cat /etc/vipd/allowed; ! runuser -u nobody -- cat /etc/vipd/allowed",
+    );
+
+    let refusal =
+        web1.sh("chmod 600 /etc/vipd/allowed; runuser -u vipd -- vipctl check 2>&1 || true");
+    assert!(refusal.contains("chmod 640 /etc/vipd/allowed"), "{refusal}");
     Ok(())
 }

@@ -200,7 +200,11 @@ fn backup_gets_its_challenge_and_warns_of_its_certificate(pair: &Cluster) -> Res
     let index = pair.holder()?;
     let (holder, backup) = (&pair.machines[index], &pair.machines[1 - index]);
     let site = recipe_block("## HTTPS and certbot", "nginx") + TLS_SITE;
-    write(backup, "/etc/nginx/conf.d/certbot.conf", FAKE_CERTBOT);
+    // Like certbot, it is no part of the proxy.
+    let certbot =
+        format!("pid /run/certbot.pid; daemon off; events {{}} http {{ {FAKE_CERTBOT} }}");
+    write(backup, "/etc/certbot.conf", &certbot);
+    backup.sh("systemd-run -u certbot nginx -c /etc/certbot.conf");
     for (machine, days) in [(holder, 90), (backup, 1)] {
         write(machine, "/etc/nginx/conf.d/site.conf", &site);
         machine.sh("rm /etc/nginx/sites-enabled/default; ufw allow 443,8402/tcp");
@@ -224,7 +228,7 @@ fn backup_gets_its_challenge_and_warns_of_its_certificate(pair: &Cluster) -> Res
 
     // A check that only warns leaves the backup ready.
     wait_status(holder, "Safe if")?;
-    backup.sh("rm /etc/nginx/conf.d/certbot.conf");
+    backup.sh("systemctl stop certbot");
     renew_certificate(backup, 90);
     pair.wait_ok_and_safe()
 }

@@ -97,7 +97,8 @@ fn a_site_of_nginx_that_the_backup_lacks_is_not_safe() -> Result {
     pause(SPREAD);
     assert!(status_text(&site.machines[holder]).contains("NOT SAFE"));
 
-    site.machines[holder].sh(&format!("vipctl move lb hap{}", backup + 1));
+    let said = site.machines[holder].sh(&format!("vipctl move lb hap{} 2>&1", backup + 1));
+    assert!(said.contains("warning") && said.contains("lacks the site blog"), "{said}");
     assert_eq!(site.status_of("blog"), Some(404));
     wait_status(&site.machines[backup], "holder-lacks")?;
 

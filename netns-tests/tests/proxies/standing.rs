@@ -208,14 +208,15 @@ fn init_watches_https_unless_clients_of_the_address_cannot_reach_it() -> Result 
 
 #[test]
 fn a_move_to_a_host_with_a_closed_port_names_the_port() -> Result {
-    let site = Site::with("flaw", 2, &nginx(&["80"]), "")?;
+    let site = Site::with("flaw", 2, &nginx(&["80", "81", "82"]), "")?;
     let old = site.holder().expect("a holder");
     let (holder, backup) = (&site.machines[old], &site.machines[1 - old]);
 
-    backup
-        .sh("sed -i 's/listen 80;/listen 80; listen 82;/' /etc/nginx/nginx.conf; nginx -s reload");
-    holder
-        .sh("sed -i 's/listen 80;/listen 80; listen 81;/' /etc/nginx/nginx.conf; nginx -s reload");
+    for (host, port) in [(1 - old, 81), (old, 82)] {
+        let chain = "chain input { type filter hook input priority 0";
+        let rules = format!("table inet closed {{ {chain}; tcp dport {port} drop; }}; }}");
+        assert!(site.hosts[host].run(&["nft", &rules])?.status.success());
+    }
     wait_for_status(holder, "TCP port 81 can be reached")?;
     wait_for_status(holder, "TCP port 82 can be reached")?;
     wait_until("a known flaw", TIMEOUT, || {
