@@ -42,7 +42,7 @@ struct Past {
 /// How a table relates to the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Look {
-    /// vipd has just started. If HAProxy has no server in use, a maintenance window may have spanned its last
+    /// vipd has just started. If all servers are set aside, a maintenance window may have spanned its last
     /// reload.
     First {
         may_be_window: bool,
@@ -85,12 +85,12 @@ impl ServerHistory {
     }
 
     fn relate(&self, table: &Table, may_load_state: bool) -> Look {
-        let is_in_use = |server: &Server| {
-            server.has_weight && !matches!(server.state, State::Down | State::Maintenance)
+        let is_set_aside = |server: &Server| {
+            server.is_taken_out || server.state == State::Maintenance || !server.has_weight
         };
 
         if self.offered.is_none() {
-            Look::First { may_be_window: !table.servers().any(is_in_use) }
+            Look::First { may_be_window: table.servers().all(is_set_aside) }
         } else if self.is_of_new_process(table) {
             Look::NewProcess { may_load_state }
         } else {
