@@ -13,7 +13,7 @@ use std::time::Duration;
 use vipd_formats::types::Instant;
 
 pub use look::{Connection, Design, Listener, Look, SAMPLE_SIZE, Side};
-pub use servers::ServerHistory;
+pub use servers::{HaproxyStart, ServerHistory};
 pub use watched::{Clues, Grace, Sign, Watched};
 
 /// A proxy that accepts each client within this time is merely busy.

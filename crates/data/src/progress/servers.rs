@@ -10,6 +10,7 @@ use std::time::Duration;
 use vipd_formats::types::Instant;
 use vipd_formats::wire::haproxy::{self, Process, Server, State, Table};
 use vipd_formats::wire::offer::{Backend, Backends, ServerState};
+use vipd_formats::wire::server_states::{Origin, ServerStates};
 
 /// For so long after its last failed request, a backend counts as one that clients ask for.
 const ASKED_FOR: Duration = Duration::from_mins(5);
@@ -23,6 +24,17 @@ pub struct ServerHistory {
     offered: Option<Arc<Backends>>,
     process: Option<Process>,
     pasts: BTreeMap<String, Past>,
+}
+
+/// What a new HAProxy has started with.
+#[derive(Debug, Default)]
+pub struct HaproxyStart {
+    /// Its own answer.
+    pub states: ServerStates,
+    /// Its state file.
+    pub saved: ServerStates,
+    /// That file was written since the last table, so it has the last states of the earlier process.
+    pub is_saved_since: bool,
 }
 
 /// What is remembered of a backend besides the states of its servers.
@@ -48,24 +60,34 @@ enum Look {
         may_be_window: bool,
     },
     SameProcess,
-    NewProcess {
-        may_load_state: bool,
-    },
+    NewProcess,
+}
+
+/// What a table is judged with.
+#[derive(Clone, Copy)]
+struct Circumstances<'a> {
+    look: Look,
+    uptime: u64,
+    start: &'a HaproxyStart,
 }
 
 impl ServerHistory {
+    /// Whether this table cannot be judged without the [`HaproxyStart`].
+    pub fn needs_start(&self, table: &Table) -> bool {
+        self.relate(table) != Look::SameProcess && table.servers().any(Server::is_set_aside)
+    }
+
     /// Whether HAProxy was reloaded or restarted since the last table.
-    pub fn is_of_new_process(&self, table: &Table) -> bool {
+    fn is_of_new_process(&self, table: &Table) -> bool {
         // In a container, a new process may get the same number.
         let is_new = |(old, new): (Process, Process)| new.pid != old.pid || new.uptime < old.uptime;
         self.process.zip(table.process).is_some_and(is_new)
     }
 
     /// Takes the next table. If nothing has changed, the result is the same allocation as before.
-    /// `may_load_state` says whether a new process may have read a state file.
-    pub fn follow(&mut self, now: Instant, table: &Table, may_load_state: bool) -> Arc<Backends> {
-        let look = self.relate(table, may_load_state);
+    pub fn follow(&mut self, now: Instant, table: &Table, start: &HaproxyStart) -> Arc<Backends> {
         let uptime = table.process.map_or(0, |process| process.uptime);
+        let circumstances = Circumstances { look: self.relate(table), uptime, start };
         let mut pasts = std::mem::take(&mut self.pasts);
 
         let mut offered = Backends::new();
@@ -75,7 +97,7 @@ impl ServerHistory {
                 .remove_entry(&backend.name)
                 .unwrap_or_else(|| (backend.name.clone(), Past::default()));
 
-            offered.insert(name.clone(), past.follow(now, (look, uptime), backend, before));
+            offered.insert(name.clone(), past.follow(now, circumstances, backend, before));
             self.pasts.insert(name, past);
         }
 
@@ -84,15 +106,11 @@ impl ServerHistory {
         Arc::clone(self.offered.insert(same.unwrap_or_else(|| Arc::new(offered))))
     }
 
-    fn relate(&self, table: &Table, may_load_state: bool) -> Look {
-        let is_set_aside = |server: &Server| {
-            server.is_taken_out || server.state == State::Maintenance || !server.has_weight
-        };
-
+    fn relate(&self, table: &Table) -> Look {
         if self.offered.is_none() {
-            Look::First { may_be_window: table.servers().all(is_set_aside) }
+            Look::First { may_be_window: table.servers().all(Server::is_set_aside) }
         } else if self.is_of_new_process(table) {
-            Look::NewProcess { may_load_state }
+            Look::NewProcess
         } else {
             Look::SameProcess
         }
@@ -103,17 +121,19 @@ impl Past {
     fn follow(
         &mut self,
         now: Instant,
-        (look, uptime): (Look, u64),
+        circumstances: Circumstances<'_>,
         found: &haproxy::Backend,
         before: Option<&Backend>,
     ) -> Backend {
+        let Circumstances { look, uptime, .. } = circumstances;
         self.has_had_weight |=
             found.has_balanced || found.servers.iter().any(|server| server.has_weight);
 
         let mut backend = Backend::default();
         for server in &found.servers {
             let was = before.and_then(|before| before.state_of(&server.name));
-            let state = self.judge(server, was, look, uptime);
+            let is_new_order = || circumstances.is_new_order(&found.name, server, was);
+            let state = self.judge(server, was, is_new_order);
             let kind = if server.is_backup { &mut backend.spares } else { &mut backend.servers };
             kind.insert(server.name.clone(), state);
         }
@@ -156,13 +176,12 @@ impl Past {
         &mut self,
         server: &Server,
         was: Option<ServerState>,
-        look: Look,
-        uptime: u64,
+        is_new_order: impl FnOnce() -> bool,
     ) -> ServerState {
         // In a backend without any weight, `use-server` may lead clients to the servers.
         let has_lost_weight = !server.has_weight && self.has_had_weight;
         if server.is_taken_out || (has_lost_weight && !server.has_agent) {
-            if !self.orders.contains(&server.name) && !is_new_order(server, was, look, uptime) {
+            if !self.orders.contains(&server.name) && !is_new_order() {
                 return ServerState::Disabled;
             }
             self.orders.insert(server.name.clone());
@@ -188,21 +207,28 @@ fn is_empty(backend: &Backend) -> bool {
     backend.all().all(|(_, state)| state.is_out())
 }
 
-/// Whether an operator has put a server into its state since the last table. What a new HAProxy has from its
-/// file or from a state file is no order.
-fn is_new_order(server: &Server, was: Option<ServerState>, look: Look, uptime: u64) -> bool {
-    // Both times are in whole seconds. A new weight does not renew the age.
-    let is_younger =
-        server.is_taken_out && server.age.is_some_and(|age| age.saturating_add(1) < uptime);
-    // The file knows no DRAIN, and a server that it disables has never gone down.
-    let is_not_from_file =
-        server.is_taken_out && (server.state == State::Down || server.has_gone_down);
-
-    match look {
-        Look::First { may_be_window } => is_younger || may_be_window,
-        Look::NewProcess { may_load_state } => is_younger || (is_not_from_file && !may_load_state),
+impl Circumstances<'_> {
+    /// Whether an operator has put a server into its state since the last table. What a new HAProxy has from its
+    /// configuration or from an old state file is no order.
+    fn is_new_order(self, backend: &str, server: &Server, was: Option<ServerState>) -> bool {
         // A server that is added at run time begins in MAINT. One that had failed was lost before its order.
-        Look::SameProcess => was.is_some_and(|was| !was.is_out()),
+        let was_in_use = was.is_some_and(|was| !was.is_out());
+        if self.look == Look::SameProcess {
+            return was_in_use;
+        }
+
+        let name = server.tracks.clone().unwrap_or_else(|| format!("{backend}/{}", server.name));
+        let origin = self.start.states.origin(&name, &self.start.saved);
+        let is_carried_over =
+            origin == Some(Origin::StateFile) && self.start.is_saved_since && was_in_use;
+
+        // Both times are in whole seconds. A state file restores the age, and a new weight does not renew it.
+        let age = server.age.filter(|_| server.is_taken_out);
+        let is_younger = age.is_some_and(|age| age.saturating_add(1) < self.uptime);
+        let is_older = age.is_some_and(|age| age > self.uptime.saturating_add(1));
+        let is_since_start = is_younger || (origin.is_none() && !is_older);
+
+        is_since_start || is_carried_over || self.look == Look::First { may_be_window: true }
     }
 }
 
@@ -226,10 +252,17 @@ mod tests {
         Table::read(&text).unwrap()
     }
 
+    /// Each server is its `srv_admin_state`, its weight, and that in the configuration.
+    fn server_states(server: &str) -> ServerStates {
+        ServerStates::read(&format!("1 b 1 s0 - 0 {server}\n1 b 2 s1 - 0 {server}"))
+    }
+
+    /// The configuration has set the servers aside.
     fn after(tables: &[Table]) -> Backend {
+        let start = HaproxyStart { states: server_states("5 1 1"), ..HaproxyStart::default() };
         let mut history = ServerHistory::default();
         let offers: Vec<_> =
-            tables.iter().map(|table| history.follow(Instant::BOOT, table, true)).collect();
+            tables.iter().map(|table| history.follow(Instant::BOOT, table, &start)).collect();
         offers.last().unwrap()["b"].clone()
     }
 
@@ -267,19 +300,30 @@ mod tests {
     }
 
     #[test]
-    fn an_order_straight_after_a_reload_counts_unless_a_state_file_may_have_given_it() {
-        for (may_load_state, has_gone_down, state) in
-            [(false, true, TakenOut), (false, false, Disabled), (true, true, Disabled)]
-        {
+    fn an_order_beside_a_reload_counts_and_an_old_state_file_gives_none() {
+        for (row, now, saved, is_saved_since, state) in [
+            ("MAINT,1,0", "1 1 1", "", false, TakenOut),
+            ("UP,0,0", "0 0 1", "", false, TakenOut),
+            ("MAINT,1,0", "1 1 1", "0 1 1", true, TakenOut),
+            ("MAINT,1,0", "1 1 1", "1 1 1", true, TakenOut),
+            ("MAINT,1,0", "1 1 1", "1 1 1", false, Disabled),
+            ("MAINT,1,0", "5 1 1", "0 1 1", true, Disabled),
+            ("MAINT,1,60", "1 1 1", "", false, Disabled),
+        ] {
             let mut history = ServerHistory::default();
-            history.follow(Instant::BOOT, &table(1, 100, 0, &["UP,1,100"]), false);
-
-            let mut reloaded = table(2, 0, 0, &["MAINT,1,0"]);
-            reloaded.backends[0].servers[0].has_gone_down = has_gone_down;
-            assert_eq!(
-                history.follow(Instant::BOOT, &reloaded, may_load_state)["b"].state_of("s0"),
-                Some(state)
+            history.follow(
+                Instant::BOOT,
+                &table(1, 100, 0, &["UP,1,100"]),
+                &HaproxyStart::default(),
             );
+
+            let start = HaproxyStart {
+                states: server_states(now),
+                saved: server_states(saved),
+                is_saved_since,
+            };
+            let offered = history.follow(Instant::BOOT, &table(2, 0, 0, &[row]), &start);
+            assert_eq!(offered["b"].state_of("s0"), Some(state), "{row}: {now} after {saved}");
         }
     }
 

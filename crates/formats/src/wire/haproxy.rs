@@ -52,10 +52,17 @@ pub struct Server {
     pub has_weight: bool,
     /// For how many seconds it has had its state.
     pub age: Option<u64>,
-    /// Whether it has gone down or into MAINT in this process. That is not counted without a check.
-    pub has_gone_down: bool,
+    /// The server whose MAINT it follows, as `backend/name`.
+    pub tracks: Option<String>,
     /// For how many seconds it has been down altogether.
     pub downtime: Option<u64>,
+}
+
+impl Server {
+    /// Whether it gets no clients for another reason than a failed check.
+    pub fn is_set_aside(&self) -> bool {
+        self.is_taken_out || self.state == State::Maintenance || !self.has_weight
+    }
 }
 
 /// The state of a server.
@@ -129,7 +136,6 @@ fn backends(text: &str) -> Result<Vec<Backend>, Error> {
     let mut table = csv::ReaderBuilder::new().flexible(true).from_reader(text.as_bytes());
     let mut line = csv::StringRecord::new();
     let mut found: Vec<Backend> = Vec::new();
-    let mut trackers = Vec::new();
     // Reading a text cannot fail.
     while table.read_record(&mut line).unwrap_or(false) {
         let number = line.position().map_or(0, csv::Position::line);
@@ -146,7 +152,6 @@ fn backends(text: &str) -> Result<Vec<Backend>, Error> {
         if found.last().is_none_or(|last| last.name != name) {
             found.push(Backend { name: name.to_owned(), ..Backend::default() });
         }
-        let place = found.len() - 1;
         let Some(backend) = found.last_mut() else { continue };
         if kind == BACKEND {
             backend.failed_requests = count(columns.failed).unwrap_or_default();
@@ -155,9 +160,7 @@ fn backends(text: &str) -> Result<Vec<Backend>, Error> {
         }
 
         let status = field(columns.status)?;
-        if let Some(tracked) = status.strip_prefix("MAINT (via ") {
-            trackers.push((place, backend.servers.len(), tracked.trim_end_matches(')').to_owned()));
-        }
+        let tracked = status.strip_prefix("MAINT (via ");
         let has_agent = optional(columns.agent).is_some();
         backend.servers.push(Server {
             name: field(columns.name)?.to_owned(),
@@ -167,27 +170,26 @@ fn backends(text: &str) -> Result<Vec<Backend>, Error> {
             has_agent,
             has_weight: count(columns.weight) != Some(0),
             age: count(columns.age),
-            has_gone_down: count(columns.downs) > Some(0),
+            tracks: tracked.map(|name| name.trim_end_matches(')').to_owned()),
             downtime: count(columns.downtime),
         });
     }
 
-    follow_tracked(&mut found, trackers);
+    follow_tracked(&mut found);
     Ok(found)
 }
 
-/// A server that tracks another one is in maintenance for the same reason. `trackers` has the places of its
-/// backend and of itself, and the other one as `backend/name`.
-fn follow_tracked(backends: &mut [Backend], trackers: Vec<(usize, usize, String)>) {
+/// A server that tracks another one is in maintenance for the same reason.
+fn follow_tracked(backends: &mut [Backend]) {
     let mut taken_out = BTreeSet::new();
-    for backend in backends.iter().filter(|_| !trackers.is_empty()) {
+    for backend in &*backends {
         let servers = backend.servers.iter().filter(|server| server.is_taken_out);
         taken_out.extend(servers.map(|server| format!("{}/{}", backend.name, server.name)));
     }
 
-    for (backend, place, tracked) in trackers {
-        if let Some(server) = backends.get_mut(backend).and_then(|b| b.servers.get_mut(place)) {
-            server.is_taken_out = taken_out.contains(&tracked);
+    for server in backends.iter_mut().flat_map(|backend| &mut backend.servers) {
+        if let Some(tracked) = &server.tracks {
+            server.is_taken_out = taken_out.contains(tracked);
         }
     }
 }
@@ -210,7 +212,6 @@ struct Columns {
     weight: Option<usize>,
     failed: Option<usize>,
     balanced: Option<usize>,
-    downs: Option<usize>,
     downtime: Option<usize>,
 }
 
@@ -230,7 +231,6 @@ impl Columns {
             weight: column("weight"),
             failed: column("econ"),
             balanced: column("lbtot"),
-            downs: column("chkdown"),
             downtime: column("downtime"),
         })
     }

@@ -27,6 +27,7 @@ pub mod nginx;
 pub mod offer;
 pub mod peer;
 pub mod postgresql;
+pub mod server_states;
 pub mod test_frame;
 pub mod text;
 pub mod tickle;

@@ -1,13 +1,15 @@
 //! Asks HAProxy on its admin socket how many servers are up.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::task::spawn_blocking;
-use vipd_data::progress::{Clues, ServerHistory, Sign, Watched};
+use vipd_data::progress::{Clues, HaproxyStart, ServerHistory, Sign, Watched};
 use vipd_formats::wire::haproxy::{State, Table};
+use vipd_formats::wire::server_states::{ServerStates, state_file};
 
 use crate::net::unix_sessions;
 use crate::system::reason::reason;
@@ -30,6 +32,8 @@ pub(super) struct Haproxy {
     backend: Option<(String, u32)>,
     clues: Clues,
     history: ServerHistory,
+    /// When the last table of all servers was asked for.
+    asked_at: SystemTime,
     /// HAProxy's configuration.
     file: Option<PathBuf>,
 }
@@ -41,6 +45,7 @@ impl Haproxy {
             backend,
             clues: Clues::default(),
             history: ServerHistory::default(),
+            asked_at: SystemTime::now(),
             file: None,
         }
     }
@@ -91,13 +96,37 @@ impl Haproxy {
         Ok(Table::read(&answer).map_err(|e| e.to_string())?)
     }
 
-    /// Whether HAProxy may read a state file when it starts.
-    async fn may_load_state(&self, limit: &mut Limit) -> bool {
-        let Some(path) = self.file.clone() else { return true };
-        let reading = spawn_blocking(move || file::read_text(&path, MAX_ANSWER));
+    /// The table of all servers, which goes into the history.
+    async fn whole_table(&mut self, limit: &mut Limit) -> Result<Table, ProbeError> {
+        let asked_at = SystemTime::now();
+        let table = self.table(ALL, limit).await?;
 
-        let text = limit.run(reading, "HAProxy's file cannot be read").await;
-        !matches!(text, Ok(Ok(Ok(text))) if !text.contains("load-server-state-from-file"))
+        let mut start = HaproxyStart::default();
+        if self.history.needs_start(&table) {
+            let untold =
+                || ProbeError::Unknown("HAProxy has not told how it has started".to_owned());
+            start = self.start(limit).await.ok_or_else(untold)?;
+        }
+
+        self.clues.backends = Some(self.history.follow(clock::now(), &table, &start));
+        self.asked_at = asked_at;
+        Ok(table)
+    }
+
+    async fn start(&self, limit: &mut Limit) -> Option<HaproxyStart> {
+        let asking = self.ask("show servers state\n");
+        let answer = limit.run(asking, "HAProxy does not answer").await.ok()?.ok()?;
+
+        let configuration = self.file.clone();
+        let reading = spawn_blocking(move || saved_states(&configuration?));
+        let saved = limit.run(reading, "HAProxy's state file cannot be read").await.ok()?.ok()?;
+
+        let (saved, saved_at) = saved.unzip();
+        Some(HaproxyStart {
+            states: ServerStates::read(&answer),
+            saved: saved.unwrap_or_default(),
+            is_saved_since: saved_at >= Some(self.asked_at),
+        })
     }
 
     /// The table of one backend.
@@ -122,11 +151,7 @@ impl Kind for Haproxy {
         let table = if let Some((name, _)) = self.backend.clone() {
             self.table_of(&name, limit).await?
         } else {
-            let table = self.table(ALL, limit).await?;
-            let may_load_state =
-                self.history.is_of_new_process(&table) && self.may_load_state(limit).await;
-            self.clues.backends = Some(self.history.follow(clock::now(), &table, may_load_state));
-            table
+            self.whole_table(limit).await?
         };
 
         let states: Vec<_> = table.servers().map(|server| server.state).collect();
@@ -144,6 +169,13 @@ impl Kind for Haproxy {
     fn clues(&self) -> Clues {
         self.clues.clone()
     }
+}
+
+/// The state file that a configuration names, and when it was written. vipd may not be allowed to read it.
+fn saved_states(configuration: &Path) -> Option<(ServerStates, SystemTime)> {
+    let path = state_file(&file::read_text(configuration, MAX_ANSWER).ok()?)?;
+    let text = file::read_text(&path, MAX_ANSWER).ok()?;
+    Some((ServerStates::read(&text), path.metadata().ok()?.modified().ok()?))
 }
 
 fn judge(servers: &[State], backend: Option<&(String, u32)>) -> ProbeResult {
