@@ -53,6 +53,8 @@ impl Node {
         let informed = if has_changed { &EVERY_GROUP } else { &*touched };
         has_changed |= peer_health.inform_groups(host, now, informed, out);
         has_changed |= peer_health.review_readiness(host, now, has_news);
+        let closed = |group, node: &str| self.client_probe.untested_ports(group, node);
+        peer_health.review_untested(host, now, closed);
         has_changed |= host.share_proxies(now, out);
 
         if has_changed {

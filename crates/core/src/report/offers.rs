@@ -1,8 +1,7 @@
-//! Says how the offers of the hosts differ, and what could not be compared.
+//! Says how the offers of the hosts differ.
 
-use vipd_data::message::{Gap, Names, Untested};
+use vipd_data::message::Gap;
 use vipd_data::status::{Condition, Standing};
-use vipd_formats::config::Run;
 use vipd_formats::types::{Instant, VoterIx};
 
 use crate::group::Group;
@@ -97,39 +96,5 @@ impl View<'_> {
             all.push(Condition::new(surplus.since, gap));
         }
         all
-    }
-
-    /// Why the service of a backup could not be tested.
-    pub(super) fn untested(&self, now: Instant, group: &Group, backup: VoterIx) -> Option<String> {
-        if group.config.proxy.as_ref().is_some_and(|proxy| proxy.run == Run::Active) {
-            return Some(Untested::RunsOnlyOnHolder.to_string());
-        }
-
-        let closed = self.client_probe.untested_ports(group.id, &self.host.voter_name(backup));
-        let closed: Names =
-            closed.iter().map(u16::to_string).filter(|port| group.config.compares(port)).collect();
-        if !closed.is_empty() {
-            return Some(Untested::ClosedPorts(&closed).to_string());
-        }
-
-        let findings = self.peer_health.findings(group.id)?;
-        if findings.of_backup(backup)?.is_on_purpose {
-            return Some(Untested::OnPurpose.to_string());
-        }
-
-        let scene = findings.scene()?;
-        let (holder, of_holder) = &scene.holder;
-        [(*holder, of_holder), (backup, scene.backups.get(&backup)?)].into_iter().find_map(
-            |(host, offer)| {
-                let node = &self.host.voter_name(host);
-                if self.peer_health.misses_offers(now, host) {
-                    return Some(Untested::NoOffer { node }.to_string());
-                }
-                Some(
-                    Untested::Sites { node, why: offer.sites.as_ref()?.doubt.as_ref()? }
-                        .to_string(),
-                )
-            },
-        )
     }
 }

@@ -26,7 +26,8 @@ impl View<'_> {
         let mut readiness =
             Readiness::of_backup(&self.host.voter_name(node), is_able, answer.as_ref());
         if readiness.ready == Ready::Yes {
-            readiness.untested = self.untested(now, group, node);
+            let closed = self.client_probe.untested_ports(group.id, &self.host.voter_name(node));
+            readiness.untested = self.peer_health.untested(self.host, now, (group, node), &closed);
         }
         readiness
     }

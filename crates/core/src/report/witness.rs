@@ -1,7 +1,6 @@
 //! A witness is a node without groups. It runs the lease and no other component: it does not
 //! fence, keeps no decisions of operators, and knows no interfaces.
 
-use vipd_data::message::Untested;
 use vipd_data::status::{
     AddressStatus, CandidateStatus, GroupStatus, LeaseStatus, Readiness, Ready, Role, Status,
     VoteStatus,
@@ -29,7 +28,7 @@ pub(crate) fn witness_status(
         groups: leased
             .map(|(place, g)| {
                 let mut group = voted_group(host, g, view.group(now, place, None));
-                add_readiness(health, now, (view, g), &mut group);
+                add_readiness(health, now, view, &mut group);
                 GroupStatus { may_fail: may_fail(now, view, &group.candidates), ..group }
             })
             .collect(),
@@ -41,15 +40,7 @@ pub(crate) fn witness_status(
 
 /// The nodes also send a witness their answers. It takes no decisions of operators, but a node that one
 /// keeps from serving sends no priority.
-fn add_readiness(
-    health: &PeerHealth,
-    now: Instant,
-    (view, config): (LeaseView<'_>, &config::Group),
-    group: &mut GroupStatus,
-) {
-    let runs_only_on_holder =
-        config.proxy.as_ref().is_some_and(|proxy| proxy.run == config::Run::Active);
-
+fn add_readiness(health: &PeerHealth, now: Instant, view: LeaseView<'_>, group: &mut GroupStatus) {
     for (voter, node) in VoterIx::all().zip(&mut group.candidates) {
         let is_able = node.can_serve();
         let is_compared = is_able && group.active.is_some() && view.lease.is_alive(now, voter);
@@ -58,8 +49,8 @@ fn add_readiness(
         let answer = answer.map(|(answer, _)| answer);
         let readiness =
             node.readiness.insert(Readiness::of_backup(&node.node, is_able, answer.as_ref()));
-        if runs_only_on_holder && readiness.ready == Ready::Yes {
-            readiness.untested = Some(Untested::RunsOnlyOnHolder.to_string());
+        if readiness.ready == Ready::Yes && is_compared {
+            readiness.untested = health.sent_untested(now, voter, &group.name);
         }
     }
 }

@@ -6,6 +6,7 @@ mod exchange;
 mod offers;
 mod own;
 mod readiness;
+mod untested;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -60,7 +60,7 @@ impl PeerHealth {
     }
 
     /// Whether a node has offers that this one has not been able to fetch.
-    pub(crate) fn misses_offers(&self, now: Instant, node: VoterIx) -> bool {
+    pub(super) fn misses_offers(&self, now: Instant, node: VoterIx) -> bool {
         let offers = self.nodes.get(node.index()).map(|node| &node.offers);
         offers.is_some_and(|offers| offers.is_announced(now) && offers.offers(now).is_none())
     }

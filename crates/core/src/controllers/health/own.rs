@@ -87,7 +87,9 @@ pub(super) fn answers(host: &Host, now: Instant) -> Vec<Payload> {
     });
 
     let entry = |group: &Group| {
-        let (verdict, text) = group.readiness.answer().write();
+        let (verdict, unmet) = group.readiness.answer().write();
+        let text =
+            group.readiness.untested.clone().filter(|_| verdict == Some(true)).unwrap_or(unmet);
         Fact::Ready { group: &group.config.name }.entry(
             verdict,
             now.since(group.readiness.since()),

@@ -79,6 +79,8 @@ pub(crate) struct Readiness {
     pub(crate) is_current: bool,
     /// Another backup has a better answer. That outlasts the holder, when it begins to matter.
     pub(crate) is_chosen_last: bool,
+    /// Why the service of this host could not be tested.
+    pub(crate) untested: Option<String>,
 
     without_contact: Lasting,
     without_proxy: Lasting,
@@ -96,6 +98,7 @@ impl Readiness {
             holder: None,
             is_current: false,
             is_chosen_last: false,
+            untested: None,
             without_contact: Lasting::default(),
             without_proxy: Lasting::default(),
             without_servers: Lasting::default(),

@@ -31,7 +31,8 @@ pub enum Fact<'a> {
     /// Whether the check finds a server of HAProxy up. The text may be [`Fact::TAKEN_OUT`].
     Servers { check: &'a str },
     /// Whether it could take the group over now; no verdict if that is not known yet. The text has the
-    /// name of the requirement that is not met, and the names of what it concerns.
+    /// name of the requirement that is not met, and the names of what it concerns. With a yes, it says why
+    /// the service is untested.
     Ready { group: &'a str },
     /// Whether the database takes clients, as far as this check of its role knows.
     TakesClients { check: &'a str },
