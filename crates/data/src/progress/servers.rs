@@ -219,8 +219,14 @@ impl Circumstances<'_> {
 
         let name = server.tracks.clone().unwrap_or_else(|| format!("{backend}/{}", server.name));
         let origin = self.start.states.origin(&name, &self.start.saved);
-        let is_carried_over =
-            origin == Some(Origin::StateFile) && self.start.is_saved_since && was_in_use;
+        // A configuration knows no DRAIN.
+        let is_drained = server.is_taken_out && server.state == State::Down;
+        let origin = origin.filter(|origin| !(is_drained && *origin == Origin::Configuration));
+
+        // A new run of vipd cannot know how old the states in that file are.
+        let may_be_recent =
+            matches!(self.look, Look::First { .. }) || (self.start.is_saved_since && was_in_use);
+        let is_carried_over = origin == Some(Origin::StateFile) && may_be_recent;
 
         // Both times are in whole seconds. A state file restores the age, and a new weight does not renew it.
         let age = server.age.filter(|_| server.is_taken_out);
@@ -273,7 +279,7 @@ mod tests {
     #[test]
     fn an_order_outlasts_a_reload_but_a_reload_gives_none() {
         let up = || table(1, 100, 0, &["UP,1,100"]);
-        for out in ["MAINT,1,0", "DRAIN,1,0", "UP,0,0"] {
+        for out in ["MAINT,1,0", "UP,0,0"] {
             let (ordered, reloaded) = (|| table(1, 101, 0, &[out]), || table(2, 0, 0, &[out]));
 
             assert_eq!(states(&[up(), ordered()]), [TakenOut], "{out}");
@@ -308,6 +314,8 @@ mod tests {
             ("MAINT,1,0", "1 1 1", "1 1 1", true, TakenOut),
             ("MAINT,1,0", "1 1 1", "1 1 1", false, Disabled),
             ("MAINT,1,0", "5 1 1", "0 1 1", true, Disabled),
+            ("DRAIN,1,0", "12 1 1", "", false, TakenOut),
+            ("DRAIN,1,0", "8 1 1", "8 1 1", false, Disabled),
             ("MAINT,1,60", "1 1 1", "", false, Disabled),
         ] {
             let mut history = ServerHistory::default();
@@ -324,6 +332,18 @@ mod tests {
             };
             let offered = history.follow(Instant::BOOT, &table(2, 0, 0, &[row]), &start);
             assert_eq!(offered["b"].state_of("s0"), Some(state), "{row}: {now} after {saved}");
+        }
+    }
+
+    #[test]
+    fn a_new_run_of_vipd_takes_a_saved_state_for_an_order() {
+        for (row, state) in [("MAINT,1,100", "1 1 1"), ("UP,0,100", "0 0 1")] {
+            let (states, saved) = (server_states(state), server_states(state));
+            let start = HaproxyStart { states, saved, is_saved_since: false };
+
+            let found = table(1, 100, 0, &[row, "DOWN,1,100"]);
+            let offered = ServerHistory::default().follow(Instant::BOOT, &found, &start);
+            assert_eq!(offered["b"].state_of("s0"), Some(TakenOut), "{row}");
         }
     }
 

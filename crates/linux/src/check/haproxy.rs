@@ -2,8 +2,8 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
+use jiff::Timestamp;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::task::spawn_blocking;
@@ -33,7 +33,7 @@ pub(super) struct Haproxy {
     clues: Clues,
     history: ServerHistory,
     /// When the last table of all servers was asked for.
-    asked_at: SystemTime,
+    asked_at: Timestamp,
     /// HAProxy's configuration.
     file: Option<PathBuf>,
 }
@@ -45,7 +45,7 @@ impl Haproxy {
             backend,
             clues: Clues::default(),
             history: ServerHistory::default(),
-            asked_at: SystemTime::now(),
+            asked_at: Timestamp::now(),
             file: None,
         }
     }
@@ -98,7 +98,7 @@ impl Haproxy {
 
     /// The table of all servers, which goes into the history.
     async fn whole_table(&mut self, limit: &mut Limit) -> Result<Table, ProbeError> {
-        let asked_at = SystemTime::now();
+        let asked_at = Timestamp::now();
         let table = self.table(ALL, limit).await?;
 
         let mut start = HaproxyStart::default();
@@ -172,10 +172,11 @@ impl Kind for Haproxy {
 }
 
 /// The state file that a configuration names, and when it was written. vipd may not be allowed to read it.
-fn saved_states(configuration: &Path) -> Option<(ServerStates, SystemTime)> {
+fn saved_states(configuration: &Path) -> Option<(ServerStates, Timestamp)> {
     let path = state_file(&file::read_text(configuration, MAX_ANSWER).ok()?)?;
     let text = file::read_text(&path, MAX_ANSWER).ok()?;
-    Some((ServerStates::read(&text), path.metadata().ok()?.modified().ok()?))
+    let saved_at = path.metadata().ok()?.modified().ok()?;
+    Some((ServerStates::read(&text), saved_at.try_into().ok()?))
 }
 
 fn judge(servers: &[State], backend: Option<&(String, u32)>) -> ProbeResult {
