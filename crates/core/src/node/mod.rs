@@ -146,6 +146,7 @@ impl Node {
             memory: start.memory,
         };
         let host = &mut node.host;
+        node.peer_health = PeerHealth::new(host.config(), now);
         if host.is_witness() {
             node.leases.start(host, &node.affinity, now, start, out);
             return node;
@@ -155,7 +156,6 @@ impl Node {
         node.leases.start(host, &node.affinity, now, start, out);
         node.fencing.restore(host, now, start, out);
         node.operator.restore(host, now, &start.decisions);
-        node.peer_health = PeerHealth::new(host.config(), now);
         proxy_failures::restore(host, now, &start.failures);
         node.holders.restore(host, now, &start.moves);
         node.safety.save(host, out);

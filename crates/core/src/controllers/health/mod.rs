@@ -75,6 +75,12 @@ struct NodeHealth {
     offers: Fetched,
 }
 
+impl NodeHealth {
+    fn has_reported_lately(&self, now: Instant) -> bool {
+        self.results.values().any(|(at, _)| now <= *at + LIFETIME)
+    }
+}
+
 /// What a node says about a check or a fact.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Report<'a> {

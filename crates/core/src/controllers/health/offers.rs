@@ -17,7 +17,7 @@ use crate::parts::offer::comparison::Rules;
 use crate::parts::offer::findings::{Findings, Scene};
 use crate::parts::offer::{Haproxy, Offer};
 
-use super::{LIFETIME, PeerHealth, present};
+use super::{PeerHealth, present};
 
 impl PeerHealth {
     pub(crate) fn set_listing(&mut self, listing: Listing) {
@@ -67,10 +67,9 @@ impl PeerHealth {
 
     /// Whether a node that runs sends no offers.
     fn is_any_node_mute(&self, host: &Host, now: Instant) -> bool {
-        present(host, now).filter_map(|node| self.nodes.get(node.index())).any(|node| {
-            !node.offers.is_announced(now)
-                && node.results.values().any(|(at, _)| now <= *at + LIFETIME)
-        })
+        present(host, now)
+            .filter_map(|node| self.nodes.get(node.index()))
+            .any(|node| node.has_reported_lately(now) && !node.offers.is_announced(now))
     }
 
     pub(crate) fn findings(&self, group: GroupId) -> Option<&Findings> {
@@ -113,7 +112,7 @@ impl PeerHealth {
     fn offer(&self, host: &Host, now: Instant, group: &Group, node: VoterIx) -> Option<Offer> {
         let is_me = node == host.me();
         let known = self.nodes.get(node.index())?;
-        if !is_me && !known.results.values().any(|(at, _)| now <= *at + LIFETIME) {
+        if !is_me && !known.has_reported_lately(now) {
             return None;
         }
 

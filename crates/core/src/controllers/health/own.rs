@@ -82,9 +82,10 @@ pub(super) fn answers(host: &Host, now: Instant) -> Vec<Payload> {
     let groups = host.groups().values();
     let mut groups: Vec<_> =
         groups.filter(|group| group.pair.has_peers() && !group.is_retired()).collect();
-    groups.sort_by_key(|group| {
-        (*group.readiness.answer() == Answer::Yes, Reverse(group.readiness.since()))
-    });
+    let is_plain_yes = |group: &Group| {
+        *group.readiness.answer() == Answer::Yes && group.readiness.untested.is_none()
+    };
+    groups.sort_by_key(|group| (is_plain_yes(group), Reverse(group.readiness.since())));
 
     let entry = |group: &Group| {
         let (verdict, unmet) = group.readiness.answer().write();
@@ -96,8 +97,8 @@ pub(super) fn answers(host: &Host, now: Instant) -> Vec<Payload> {
             &text,
         )
     };
-    let unready = groups.partition_point(|group| *group.readiness.answer() != Answer::Yes);
-    groups.into_iter().take(unready.max(MAX_ENTRIES)).map(entry).collect()
+    let needed = groups.partition_point(|group| !is_plain_yes(group));
+    groups.into_iter().take(needed.max(MAX_ENTRIES)).map(entry).collect()
 }
 
 fn proxy_health(now: Instant, group: &Group) -> Option<ProxyHealth> {

@@ -11,6 +11,7 @@ use vipd_operations::verdict::State;
 use super::alerts::{MINUTE, NOTHING};
 use super::care::{PROGRESS, SOCKET, clusters, clusters_with};
 use super::events::Happening;
+use super::file::{self, Shape};
 use super::{S, Story};
 
 impl Story {
@@ -127,6 +128,30 @@ fn hosts_that_differ_on_purpose_are_ok_but_not_called_safe() {
     assert_eq!((group.state, group.may_fail), (State::Ok, Some(1)));
     assert!(group.outlook.contains("untested") && !group.outlook.contains("Safe"), "{group:#?}");
     assert_eq!(story.world.condition(0, "backend-down"), None);
+}
+
+#[test]
+fn a_witness_says_untested_as_long_as_the_nodes_do() {
+    let mut story = Story::with_file(1, file::usual(Shape::PairAndWitness));
+    story.world.run(20 * S);
+    story.nodes().for_each(|host| story.lists(host, &[80], &["shop"]));
+    story.pass(30 * S);
+
+    let doubt = Sites { names: None, doubt: Some("a file is newer".to_owned()) };
+    let sites = [("nginx.service".to_owned(), Arc::new(doubt))].into();
+    story.world.step(0, Event::Listing(Listing { sites, ..Listing::default() }));
+    story.pass(15 * S);
+    for host in 0..3 {
+        let outlook = story.verdict(host).outlook;
+        assert!(
+            outlook.contains("a file is newer") && !outlook.contains("Safe"),
+            "{host}: {outlook}"
+        );
+    }
+
+    story.lists(0, &[80], &["shop"]);
+    story.pass(15 * S);
+    assert!((0..3).all(|host| story.verdict(host).outlook.contains("Safe")));
 }
 
 #[test]
