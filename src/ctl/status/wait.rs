@@ -53,15 +53,25 @@ impl Confirmation {
         self.has_looked =
             has_looked || status.offer_read >= Some(since) || status.now >= since + LOOK_LIMIT;
 
+        let outcome = readiness(status, since);
         let is_flawed = |group: &GroupStatus| status.flaw(group, &status.node).is_some();
-        if status.groups.iter().any(is_flawed) {
+        // A host in standby is not ready either, but nothing is awaited of it.
+        let is_awaited = outcome.is_err() && is_unready(status);
+        if is_awaited || status.groups.iter().any(is_flawed) {
             self.last_unready = Some(status.now);
         }
 
-        let summary = readiness(status, since)?;
+        let summary = outcome?;
         let is_known_to_all = self.last_unready.is_none_or(|at| status.now >= at + NEWS_TIME);
         Ok((is_time_up || (has_looked && is_known_to_all)).then_some(summary))
     }
+}
+
+/// Whether this host says of itself that it could not take a group over.
+fn is_unready(status: &Status) -> bool {
+    let candidates = status.groups.iter().flat_map(|group| &group.candidates);
+    let mut own = candidates.filter(|candidate| candidate.node == status.node);
+    own.any(|candidate| candidate.readiness.as_ref().is_some_and(|own| own.ready == Ready::No))
 }
 
 pub(in crate::ctl) async fn wait(common: &Common, timeout: Duration) -> Result<u8, Failure> {
