@@ -34,6 +34,16 @@ backend shop
 END
 systemctl enable --now haproxy"#;
 
+/// Saves the states of the servers in the file of [`with_state_file`].
+const SAVE: &str =
+    "echo 'show servers state' | socat - /run/haproxy/admin.sock >/var/lib/haproxy/state";
+
+fn with_state_file() -> String {
+    let keywords = "sed -i -e '/^global/a server-state-file /var/lib/haproxy/state' \
+        -e '/^defaults/a load-server-state-from-file global' /etc/haproxy/haproxy.cfg";
+    format!("{keywords}\n{HAPROXY}")
+}
+
 const NGINX: &str =
     "echo 'server { listen 80; server_name shop; return 200; }' >/etc/nginx/conf.d/shop.conf
 echo \"server { listen 80 default_server; server_name _ $(hostname).example.com; return 404; }\" \
@@ -178,6 +188,115 @@ fn a_window_that_begins_with_a_reload_outlasts_a_restart_of_the_application_and_
         pause(PATIENCE);
         assert_eq!((site.changes(), site.status_of("shop")), (changes, Some(503)), "{step}");
     }
+    Ok(())
+}
+
+#[test]
+fn an_order_beside_a_reload_keeps_the_address_and_an_old_state_file_does_not() -> Result {
+    let setup = with_state_file().replace(":8001\n", ":8001 no-check\n");
+    let site = Site::with("saved", 2, &setup, "")?;
+    let ((holder, backup), changes) = (site.settle(), site.changes());
+
+    let set = |state: &str| {
+        format!(
+            "echo 'set server shop/a {state}; set server shop/b {state}' | socat - /run/haproxy/admin.sock"
+        )
+    };
+    let reload = format!("{SAVE}; systemctl reload haproxy");
+    for (window, end) in [
+        (format!("{reload}; {}", set("state maint")), "state ready"),
+        (format!("{reload}; {}", set("weight 0")), "weight 1"),
+        (format!("{}; {reload}", set("state maint")), "state ready"),
+    ] {
+        site.machines[holder].sh(&window);
+        pause(PATIENCE);
+        assert_eq!((site.changes(), site.status_of("shop")), (changes, Some(503)), "{window}");
+
+        site.machines[holder].sh(&set(end));
+        site.settle();
+        pause(3 * SECOND);
+    }
+
+    // The file still has the last window.
+    site.machines[holder].sh("systemctl reload haproxy");
+    site.wait_holder(backup)?;
+    site.wait_served("shop")
+}
+
+#[test]
+fn blue_and_green_are_switched_host_by_host_under_ok() -> Result {
+    let green = "backend green\n server a 127.0.0.1:8002 check inter 500ms\nEND\nsystemctl enable";
+    let site = Site::with("colours", 2, &HAPROXY.replace("END\nsystemctl enable", green), "")?;
+    let ((holder, backup), changes) = (site.settle(), site.changes());
+
+    site.machines[backup].sh("app start 8002; app stop 8000; app stop 8001");
+    wait_status(&site.machines[holder], "servers in different backends")?;
+    assert!(status_text(&site.machines[holder]).starts_with("OK"));
+    assert!(!site.machines[holder].sh("vipctl wait").contains("safe"));
+    assert_eq!((site.changes(), site.status_of("shop")), (changes, Some(200)));
+
+    // A client who asks the holder for its empty backend shows that the difference is a fault.
+    assert_eq!(site.status_of("green"), Some(503));
+    wait_status(&site.machines[holder], "NOT SAFE")
+}
+
+#[test]
+fn backends_that_have_long_been_dead_hide_no_loss_on_the_holder() -> Result {
+    let dead: Vec<_> = (0..9)
+        .map(|n| format!("backend former_customer_{n}\n server a 127.0.0.1:9 check\n"))
+        .collect();
+    let more = format!(
+        "{}backend wiki\n server a 127.0.0.1:8002 check inter 500ms\nEND\napp start 8002; systemctl enable",
+        dead.concat()
+    );
+    let site = Site::with("former", 2, &HAPROXY.replace("END\nsystemctl enable", &more), "")?;
+    let (holder, _) = site.settle();
+    site.assert_safe();
+
+    site.machines[holder].sh("app stop 8002");
+    for machine in &site.machines {
+        wait_status(machine, "the backend wiki")?;
+        assert!(status_text(machine).starts_with("WARNING"));
+    }
+    assert_eq!((site.status_of("wiki"), site.status_of("shop")), (Some(503), Some(200)));
+    Ok(())
+}
+
+#[test]
+fn each_of_thirty_groups_knows_that_the_backup_lacks_a_backend() -> Result {
+    let site = Site::with("thirty", 2, HAPROXY, "")?;
+    let group = |n| {
+        format!("[[group]]\nname = \"g{n}\"\nvrid = {n}\naddresses = [\"192.168.34.{n}/24\"]\n")
+    };
+    site.append(&(201..230).map(group).collect::<Vec<_>>().concat());
+    let (holder, _) = site.settle();
+    site.machines[holder].sh(&format!(
+        "for n in $(seq 201 229); do vipctl move g$n hap{} || true; done; vipctl wait",
+        holder + 1
+    ));
+
+    site.edit_haproxy(holder, "$a backend blog\\n server a 127.0.0.1:8000 check inter 500ms");
+    pause(SPREAD);
+    for machine in &site.machines {
+        let status = status_text(machine);
+        assert!(
+            status.contains("lacks the backend blog") && !status.contains("Safe if"),
+            "{status}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn wait_names_the_check_of_an_application_that_starts_and_the_holder_then_agrees() -> Result {
+    let site = Site::with("awaits", 2, HAPROXY, "")?;
+    site.append("[[check]]\nname = \"app\"\nhttp = \"http://127.0.0.1:8000/\"");
+    let (_, backup) = site.settle();
+
+    let said = site.refusal_after(backup, "app stop 8000; systemctl restart vipd");
+    assert!(said.contains("check app"), "{said}");
+    site.machines[backup].sh("app start 8000; vipctl wait");
+    site.assert_safe();
     Ok(())
 }
 

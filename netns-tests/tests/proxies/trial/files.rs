@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use netns_tests::three_nodes::VIP;
 
-use super::story::{Feature, Proxy, Story};
+use super::story::{Disturbance, Feature, Proxy, Story};
 
 pub(super) const APPLICATION: &str = "192.168.34.20";
 pub(super) const APPLICATION_PORT: u16 = 8000;
@@ -12,6 +12,8 @@ pub(super) const APPLICATION_PORT: u16 = 8000;
 pub(super) const SECOND_PORT: u16 = 8001;
 pub(super) const SIDE_PORT: u16 = 8002;
 pub(super) const STAGING_PORT: u16 = 8003;
+/// There, the name of the site decides whether a client is served.
+pub(super) const SITES_PORT: u16 = 8080;
 const READERS_PORT: u16 = 5001;
 pub(super) const ADMIN_SOCKET: &str = "/run/haproxy/admin.sock";
 pub(super) const TLS_PORT: u16 = 443;
@@ -26,6 +28,8 @@ pub(super) struct ProxyFile {
     pub(super) own_address: String,
     pub(super) ports: Vec<u16>,
     pub(super) has_ipv6: bool,
+    /// Whether it serves the clients of [`SITES_PORT`].
+    pub(super) has_site: bool,
     /// A line that a disturbance has added.
     pub(super) extra: &'static str,
 }
@@ -138,6 +142,7 @@ impl ProxyFile {
                proxy_read_timeout 10m; proxy_http_version 1.1;
                {cache}
                {extra}
+               {sites}
                server {{
                  {listen}
                  ssl_certificate {PEM}; ssl_certificate_key {PEM};
@@ -145,8 +150,33 @@ impl ProxyFile {
                }}
              }}",
             application = application(story),
-            extra = self.extra
+            extra = self.extra,
+            sites = self.sites(story)
         )
+    }
+
+    /// The sections for [`SITES_PORT`], in a story that adds a site.
+    fn sites(&self, story: &Story) -> String {
+        if !story.has_step(Disturbance::AddSite) {
+            return String::new();
+        }
+
+        let application = application(story);
+        let (entrance, site) = if story.is_haproxy() {
+            (
+                format!("frontend sites\n bind :{SITES_PORT}\n use_backend %[req.hdr(host)]\n"),
+                format!("backend site.test\n server a {application} check inter 1s\n"),
+            )
+        } else {
+            (
+                format!("server {{ listen {SITES_PORT} default_server; return 404; }}\n"),
+                format!(
+                    "server {{ listen {SITES_PORT}; server_name site.test;
+                       location / {{ proxy_pass http://{application}; }} }}"
+                ),
+            )
+        };
+        if self.has_site { entrance + &site } else { entrance }
     }
 
     fn haproxy(&self, story: &Story) -> String {
@@ -194,7 +224,7 @@ impl ProxyFile {
         if story.has(Feature::UncheckedServer) {
             text += "backend certificates\n server renewal 127.0.0.1:8402\n";
         }
-        text + self.extra
+        text + &self.sites(story) + self.extra
     }
 
     fn apache(&self, story: &Story) -> String {

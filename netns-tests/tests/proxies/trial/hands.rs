@@ -95,6 +95,10 @@ impl<'a> Hands<'a> {
                 self.files[n].ports.push(added_port(story));
                 self.reload(n);
             }
+            Disturbance::AddSite => {
+                self.files[n].has_site = true;
+                self.reload(n);
+            }
             Disturbance::BanHosts => {
                 let rule = format!("iifname eth0 ip saddr != {CLIENT} tcp dport {first_port} drop");
                 add_rule(&hosts[n], "banned", &rule)?;

@@ -10,7 +10,7 @@ use netns_tests::three_nodes::VIP;
 use netns_tests::{Result, Stamp, pause};
 
 use super::clients::{Crowd, ENDLESS, Experience, IDLE, PACE};
-use super::files::first_ports;
+use super::files::{SITES_PORT, first_ports};
 use super::hands::{Hands, added_port};
 use super::judge::{Episode, PlannedMove, Reading, Record};
 use super::stage::{Stage, VIP6, own_address};
@@ -118,6 +118,8 @@ impl Play<'_> {
             // The load comes last: an unlimited proxy would pass it on, and take the whole machine.
             if disturbance == Disturbance::AddPort {
                 self.send_clients(added_port(&self.stage.story));
+            } else if disturbance == Disturbance::AddSite {
+                self.send_clients(SITES_PORT);
             }
             for &n in &hosts {
                 self.hands.disturb(disturbance, n)?;

@@ -60,6 +60,7 @@ pub(super) fn first_file(story: &Story, n: usize) -> ProxyFile {
         own_address: own_address(n, VIP.into()).to_string(),
         ports: first_ports(story),
         has_ipv6: story.has(Feature::TwoFamilies),
+        has_site: false,
         extra: "",
     }
 }

@@ -85,6 +85,8 @@ pub(super) enum Disturbance {
     /// Other programs keep all sessions of HAProxy's admin socket.
     FillAdminSocket,
     AddPort,
+    /// nginx gets a site, or HAProxy a backend, on a port that all hosts have. No seed draws this.
+    AddSite,
     /// The firewall drops the first port for the other hosts only.
     BanHosts,
     /// The firewall drops the first port.
@@ -135,7 +137,7 @@ impl Disturbance {
     /// Whether a backup alone can have this, and might serve worse for it. A load follows the address.
     pub(super) fn is_fault_of_one_host(self) -> bool {
         let is_load = matches!(self, Self::Load | Self::Fill);
-        let is_gain = matches!(self, Self::AddPort | Self::RestorePort);
+        let is_gain = matches!(self, Self::AddPort | Self::AddSite | Self::RestorePort);
         !is_load && !is_gain && !self.is_order()
     }
 
@@ -315,6 +317,7 @@ impl Story {
                     && !self.has(Feature::ApplicationCheck)
                     && !changes_ports
             }
+            Disturbance::AddSite => matches!(self.proxy, Proxy::Nginx | Proxy::Haproxy),
             Disturbance::RestorePort => self.has_step(Disturbance::GiveUpPort),
             Disturbance::HastyReload => self.has(Feature::TwoPorts) && !changes_ports,
             // Apache would end.

@@ -3,7 +3,7 @@
 use netns_tests::{Result, side_by_side};
 
 use super::known::{passes, story};
-use super::story::Disturbance::{self, AddPort, ClosePort, Hang, LoseApplication};
+use super::story::Disturbance::{self, AddPort, AddSite, ClosePort, Hang, LoseApplication};
 use super::story::Feature::{
     AdminSocket, ApplicationCheck, LocalApplication, NamedAddresses, SideCheck, StagingServer,
     TwoFamilies, TwoPorts, UncheckedServer,
@@ -45,4 +45,14 @@ fn no_fault_of_a_backup_is_called_safe_and_then_fails_clients() {
 #[test]
 fn no_port_of_the_holder_alone_is_called_safe_and_then_fails_clients() -> Result {
     passes(&story(Haproxy, &[NamedAddresses], &[(AddPort, Predecessor)]))
+}
+
+#[test]
+fn no_site_of_the_holder_alone_is_called_safe_and_then_fails_clients() -> Result {
+    passes(&story(Nginx, &[], &[(AddSite, Predecessor)]))
+}
+
+#[test]
+fn no_backend_of_the_holder_alone_is_called_safe_and_then_fails_clients() -> Result {
+    passes(&story(Haproxy, &[AdminSocket], &[(AddSite, Predecessor)]))
 }
