@@ -291,11 +291,18 @@ fn each_of_thirty_groups_knows_that_the_backup_lacks_a_backend() -> Result {
 fn wait_names_the_check_of_an_application_that_starts_and_the_holder_then_agrees() -> Result {
     let site = Site::with("awaits", 2, HAPROXY, "")?;
     site.append("[[check]]\nname = \"app\"\nhttp = \"http://127.0.0.1:8000/\"");
-    let (_, backup) = site.settle();
+    let (holder, backup) = site.settle();
 
     let said = site.refusal_after(backup, "app stop 8000; systemctl restart vipd");
     assert!(said.contains("check app"), "{said}");
     site.machines[backup].sh("app start 8000; vipctl wait");
+    site.assert_safe();
+
+    // As after a boot, the default route comes late.
+    site.hosts[holder].ip("route add default via 192.168.34.10")?;
+    wait_status(&site.machines[holder], "NOT SAFE")?;
+    site.hosts[backup].ip("route add default via 192.168.34.10")?;
+    site.machines[backup].sh("vipctl wait");
     site.assert_safe();
     Ok(())
 }
