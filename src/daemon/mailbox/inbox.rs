@@ -1,6 +1,7 @@
 //! The queue from the service runtime to the core thread.
 
 use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -14,6 +15,7 @@ use vipd_linux::system::{clock, wake};
 
 use crate::api::Unavailable;
 
+use super::loans::{Lender, Loan};
 use super::messages::Input;
 
 /// Inputs that may wait.
@@ -25,11 +27,16 @@ const FULL: Duration = Duration::from_millis(5);
 
 /// The service runtime's end of the queue.
 #[derive(Clone)]
-pub(crate) struct Inbox(wake::Sender<Input>);
+pub(crate) struct Inbox {
+    queue: wake::Sender<Input>,
+    events: Arc<Mutex<Lender<Event<'static>>>>,
+    lists: Arc<Mutex<Lender<Vec<u8>>>>,
+}
 
 impl Inbox {
     pub(crate) fn open() -> io::Result<(Self, wake::Receiver<Input>)> {
-        wake::mailbox(CAPACITY).map(|(sender, receiver)| (Self(sender), receiver))
+        let (queue, receiver) = wake::mailbox(CAPACITY)?;
+        Ok((Self { queue, events: Arc::default(), lists: Arc::default() }, receiver))
     }
 
     /// Sends a request and waits for the answer.
@@ -48,31 +55,46 @@ impl Inbox {
 
     /// The status, as far as the core thread knows it.
     pub(crate) async fn status(&self) -> Result<Status, Unavailable> {
-        self.ask(Input::Status).await
+        self.ask(Input::Status).await.map(Loan::into_copy)
     }
 
     /// Tells the core the result of some work. It is never lost.
     pub(crate) async fn report(&self, event: Event<'static>) {
-        self.send(Input::Event(event)).await;
+        self.send(self.input_of(event)).await;
+    }
+
+    /// The same outside of the service runtime.
+    pub(crate) fn report_blocking(&self, event: Event<'static>) {
+        // This fails only if the core thread has ended.
+        let _ = self.queue.send(self.input_of(event));
+    }
+
+    /// The same unless the queue is full.
+    pub(crate) fn try_report(&self, event: Event<'static>) -> Result<(), Unavailable> {
+        self.try_send(self.input_of(event))
+    }
+
+    /// Has a list of client connections sent to the other nodes, unless the queue is full.
+    pub(crate) fn try_share_connections(&self, list: Vec<u8>) -> Result<(), Unavailable> {
+        let loan = self.lists.lock().unwrap_or_else(PoisonError::into_inner).lend(list);
+        self.try_send(Input::Connections(loan))
+    }
+
+    fn input_of(&self, event: Event<'static>) -> Input {
+        Input::Event(self.events.lock().unwrap_or_else(PoisonError::into_inner).lend(event))
     }
 
     /// Sends an input that must not be lost: waits while the queue is full.
     pub(crate) async fn send(&self, mut input: Input) {
-        while let Err(wake::Full(back)) = self.0.try_send(input) {
+        while let Err(wake::Full(back)) = self.queue.try_send(input) {
             input = back;
             tokio::time::sleep(FULL).await;
         }
     }
 
-    /// The same outside of the service runtime.
-    pub(crate) fn send_blocking(&self, input: Input) {
-        // This fails only if the core thread has ended.
-        let _ = self.0.send(input);
-    }
-
     /// Sends an input unless the queue is full.
     pub(crate) fn try_send(&self, input: Input) -> Result<(), Unavailable> {
-        self.0.try_send(input).map_err(|_| Unavailable::Late(ANSWER))
+        self.queue.try_send(input).map_err(|_| Unavailable::Late(ANSWER))
     }
 }
 

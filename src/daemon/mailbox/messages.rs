@@ -16,12 +16,13 @@ use vipd_linux::system::watchdog::Watchdog;
 
 use crate::daemon::kernel::gatekeeper::OpenedGate;
 
+use super::loans::Loan;
+
 /// Requests and events from the service runtime to the core thread.
-#[allow(clippy::large_enum_variant, reason = "most inputs are events")]
 pub(crate) enum Input {
     /// Something has happened, or the work for an action has a result.
-    Event(Event<'static>),
-    Status(oneshot::Sender<Status>),
+    Event(Loan<Event<'static>>),
+    Status(oneshot::Sender<Loan<Status>>),
     /// Asks whether the thread is alive; it answers with the time.
     Ping(oneshot::Sender<Instant>),
     /// Asks the core to switch to a new configuration; it answers with the changes.
@@ -39,7 +40,7 @@ pub(crate) enum Input {
     /// The VRFs of this node's addresses have changed.
     Vrfs(Vrfs),
     /// Send this list of client connections to the other nodes.
-    Connections(Vec<u8>),
+    Connections(Loan<Vec<u8>>),
     /// No such list follows, so a daemon that has stopped may end.
     LastListSent,
     /// The watchdog was armed, or not; answered when the core thread has it.
@@ -57,7 +58,7 @@ pub(crate) struct NewConfig {
 }
 
 /// What the core thread tells the service runtime.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Output {
     Note(Note),
     /// An action that may take long, and the configuration that its numbers refer to.

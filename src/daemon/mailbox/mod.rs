@@ -2,5 +2,6 @@
 
 pub(crate) mod client_events;
 pub(crate) mod inbox;
+pub(crate) mod loans;
 pub(crate) mod messages;
 pub(crate) mod outbox;

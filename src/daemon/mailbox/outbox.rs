@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use vipd_data::event::{Action, Event, Overload};
-use vipd_data::status::Note;
+use vipd_data::status::{Note, Status};
 use vipd_formats::config::Config;
 use vipd_formats::types::Instant;
 
+use super::loans::{Lender, Loan};
 use super::messages::Output;
 
 /// Notes and actions that may wait in the queue.
@@ -22,7 +23,9 @@ const LAST_ATTEMPTS: usize = 100;
 /// The core thread's end of the queue.
 #[derive(Debug)]
 pub(crate) struct Outbox {
-    queue: mpsc::Sender<Output>,
+    queue: mpsc::Sender<Loan<Output>>,
+    outputs: Lender<Output>,
+    statuses: Lender<Status>,
     /// What found the queue full and must not be lost: at most one action of each kind.
     waiting: Vec<Output>,
     retry_at: Option<Instant>,
@@ -32,13 +35,29 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
-    pub(crate) fn open() -> (Self, mpsc::Receiver<Output>) {
+    pub(crate) fn open() -> (Self, mpsc::Receiver<Loan<Output>>) {
         Self::with_capacity(CAPACITY)
     }
 
-    fn with_capacity(capacity: usize) -> (Self, mpsc::Receiver<Output>) {
+    fn with_capacity(capacity: usize) -> (Self, mpsc::Receiver<Loan<Output>>) {
         let (queue, outputs) = mpsc::channel(capacity);
-        (Self { queue, waiting: Vec::new(), retry_at: None, dropped: 0, lost_notes: 0 }, outputs)
+        let outbox = Self {
+            queue,
+            outputs: Lender::default(),
+            statuses: Lender::default(),
+            waiting: Vec::new(),
+            retry_at: None,
+            dropped: 0,
+            lost_notes: 0,
+        };
+        (outbox, outputs)
+    }
+
+    /// Prepares a status for the task that has asked for it.
+    pub(crate) fn lend_status(&mut self, status: Status) -> Loan<Status> {
+        // A status can be large.
+        self.statuses.free_returned();
+        self.statuses.lend(status)
     }
 
     /// Passes an action on to the service runtime. If there is no room, [`Action::on_overload`]
@@ -71,7 +90,7 @@ impl Outbox {
 
     /// Queues an output that cannot wait; the event of a failure is returned.
     pub(crate) fn send(&mut self, output: Output, overload: Overload) -> Option<Event<'static>> {
-        self.queue.try_send(output).err()?;
+        self.queue.try_send(self.outputs.lend(output)).err()?;
         self.dropped += 1;
         if let Overload::Fail(event) = overload { Some(event) } else { None }
     }
@@ -81,15 +100,15 @@ impl Outbox {
             note.text =
                 format!("{} ({} notes before this one were lost)", note.text, self.lost_notes);
         }
-        let is_lost = self.queue.try_send(Output::Note(note)).is_err();
+        let is_lost = self.queue.try_send(self.outputs.lend(Output::Note(note))).is_err();
         self.lost_notes = if is_lost { self.lost_notes + 1 } else { 0 };
         self.dropped += u64::from(is_lost);
     }
 
     /// Lets another thread send notes. They are dropped if the queue is full.
-    pub(crate) fn note_sender(&self) -> impl Fn(Note) + Send + use<> {
-        let queue = self.queue.clone();
-        move |note| drop(queue.try_send(Output::Note(note)))
+    pub(crate) fn note_sender(&self) -> impl FnMut(Note) + Send + use<> {
+        let (queue, mut notes) = (self.queue.clone(), Lender::default());
+        move |note| drop(queue.try_send(notes.lend(Output::Note(note))))
     }
 
     /// Queues the actions that wait, as far as there is room.
@@ -124,7 +143,7 @@ impl Outbox {
         while !self.waiting.is_empty()
             && let Ok(room) = self.queue.try_reserve()
         {
-            room.send(self.waiting.remove(0));
+            room.send(self.outputs.lend(self.waiting.remove(0)));
         }
     }
 }
@@ -136,7 +155,7 @@ mod tests {
     use vipd_formats::types::{DeviceIx, VoterIx};
 
     /// An outbox whose only place is taken.
-    fn full() -> (Outbox, mpsc::Receiver<Output>, Arc<Config>) {
+    fn full() -> (Outbox, mpsc::Receiver<Loan<Output>>, Arc<Config>) {
         let text = include_str!("../../../conf/minimal.toml");
         let config = Arc::new(vipd_formats::config::parse(text).unwrap().0);
         let (mut outbox, outputs) = Outbox::with_capacity(1);
@@ -154,7 +173,7 @@ mod tests {
         outbox.flush(Instant::BOOT);
         assert!(outbox.deadline().is_some());
         let mut arrived = Vec::new();
-        while let Ok(Output::Work(action, _)) = outputs.try_recv() {
+        while let Ok(Output::Work(action, _)) = outputs.try_recv().map(Loan::into_copy) {
             arrived.push(action);
             outbox.flush(Instant::BOOT);
         }

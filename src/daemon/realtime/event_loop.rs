@@ -165,7 +165,7 @@ impl Shell {
         })?;
         let (events, kernel) = wake::mailbox(KERNEL_EVENTS)?;
         let router = RoutingHandle::spawn(start.leftovers.clone(), events.clone())?;
-        let report = outbox.note_sender();
+        let mut report = outbox.note_sender();
         netlink::watch(Monitor::open()?, Some(PRIORITY - 1), events, move |trouble| {
             report(Note::new(clock::now(), message::Host::Netlink(&trouble)));
         })?;
@@ -483,9 +483,12 @@ impl Shell {
     ) {
         match input {
             // The requester may be gone.
-            Input::Status(to) => drop(to.send(self.complete_status(now, node.status(now)))),
+            Input::Status(to) => {
+                let status = self.complete_status(now, node.status(now));
+                drop(to.send(self.voter.outbox.lend_status(status)));
+            }
             Input::Ping(to) => drop(to.send(now)),
-            Input::Event(event) => self.step(now, event, node, scratch),
+            Input::Event(event) => self.step(now, event.into_copy(), node, scratch),
             Input::Reload(mut new, to) => {
                 node.set_text(std::mem::take(&mut new.text));
                 let event = self.voter.begin_reload(*new, to, node);

@@ -16,6 +16,7 @@ use crate::api::server::Server;
 use crate::api::web;
 use crate::daemon::mailbox::client_events::ClientEvent;
 use crate::daemon::mailbox::inbox::{self, ANSWER};
+use crate::daemon::mailbox::loans::Loan;
 use crate::daemon::mailbox::messages::{Input, Output};
 use crate::daemon::rollout::listener;
 use crate::daemon::rollout::node::{NodeRollout, ThisNode};
@@ -147,7 +148,7 @@ impl Service {
     async fn run(
         self: Arc<Self>,
         (server, signals): (Server, Signals),
-        (outbox, client_events): (mpsc::Receiver<Output>, mpsc::Receiver<ClientEvent>),
+        (outbox, client_events): (mpsc::Receiver<Loan<Output>>, mpsc::Receiver<ClientEvent>),
     ) -> bool {
         let Self { shared, files, checks, fencing, .. } = &*self;
         if let Some(note) = watchdog::reset_note(&shared.options.state_dir) {

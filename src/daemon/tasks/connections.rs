@@ -177,7 +177,7 @@ impl ClientConnections {
         for _ in 0..LISTS_PER_TICK + state.table.known() / CONNECTIONS_PER_LIST {
             let Some(list) = state.table.next(now, holds) else { return };
             // If the mailbox is full, the list stays due.
-            if self.inbox.try_send(Input::Connections(list.encode())).is_err() {
+            if self.inbox.try_share_connections(list.encode()).is_err() {
                 return;
             }
             state.table.sent(now, &list.buckets);

@@ -10,7 +10,6 @@ use vipd_linux::system::{clock, random};
 use vipd_operations::requests::drain::{Departure, DrainPlan, DrainRefusal, plan_drains};
 
 use crate::api::ReloadError;
-use crate::daemon::mailbox::messages::Input;
 
 use super::shared::Shared;
 
@@ -43,7 +42,7 @@ pub(crate) async fn prepare(
             order: plan.order,
         };
         let orders = DrainEvent::Several(waiting.iter().map(order).collect());
-        inbox.try_send(Input::Event(Event::Drain(orders)))?;
+        inbox.try_report(Event::Drain(orders))?;
         tokio::time::sleep(PREPARE_LOOK).await;
 
         let status = inbox.status().await?;

@@ -11,7 +11,6 @@ use vipd_linux::system::notify;
 use vipd_operations::requests::decisions::groups_left_unserved;
 
 use crate::daemon::mailbox::inbox::Inbox;
-use crate::daemon::mailbox::messages::Input;
 use crate::daemon::state::files::NodeFiles;
 use crate::setup::load::load;
 use crate::setup::startup::{SignalRequest, Signals};
@@ -133,7 +132,7 @@ async fn start_problem(shared: &Shared, files: &NodeFiles) -> Option<String> {
 }
 
 fn tell_core(inbox: &Inbox, end: Event<'static>) {
-    if inbox.try_send(Input::Event(end)).is_err() {
+    if inbox.try_report(end).is_err() {
         tracing::error!(
             "vipd cannot stop, because its core thread hangs. Its addresses may stay on this host. \
              If it does not end, kill it and run `vipd --cleanup`"

@@ -290,7 +290,7 @@ impl Fencing {
             FenceOrder::Confirm => FenceEvent::Confirm(place),
             FenceOrder::Overrule => FenceEvent::Overrule(place),
         };
-        self.shared.inbox.try_send(Input::Event(Event::Fence(event))).map_err(ReloadError::from)
+        self.shared.inbox.try_report(Event::Fence(event)).map_err(ReloadError::from)
     }
 }
 

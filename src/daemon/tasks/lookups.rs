@@ -13,7 +13,6 @@ use vipd_linux::net::{netlink, sockdiag};
 use vipd_linux::system::clock;
 
 use crate::daemon::mailbox::inbox::Inbox;
-use crate::daemon::mailbox::messages::Input;
 
 /// Reads the kernel's neighbour table for the core.
 pub(crate) fn list_neighbours(index: IfIndex, inbox: &Inbox) {
@@ -103,7 +102,7 @@ fn tell(inbox: &Inbox, read: impl FnOnce() -> io::Result<Event<'static>> + Send 
     let inbox = inbox.clone();
     spawn_blocking(move || {
         if let Ok(event) = read() {
-            inbox.send_blocking(Input::Event(event));
+            inbox.report_blocking(event);
         }
     });
 }

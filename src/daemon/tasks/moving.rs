@@ -8,7 +8,6 @@ use vipd_operations::requests::moving::{check_drill, check_move, describe_failur
 
 use crate::api::{MoveReport, ReloadError};
 use crate::daemon::mailbox::inbox::Inbox;
-use crate::daemon::mailbox::messages::Input;
 
 /// How long a move may take, and how often its progress is checked.
 const MOVE_LIMIT: Duration = Duration::from_secs(3);
@@ -37,8 +36,8 @@ pub(crate) async fn hand_over(
     let to =
         nodes.position(|candidate| candidate.node == node).and_then(|ix| u8::try_from(ix).ok());
     let began = status.now;
-    let order = Input::Event(Event::Move(group.into(), VoterIx(to.unwrap_or(u8::MAX))));
-    inbox.try_send(order)?;
+    let order = Event::Move(group.into(), VoterIx(to.unwrap_or(u8::MAX)));
+    inbox.try_report(order)?;
     let mut tries = MOVE_LIMIT.as_millis() / MOVE_LOOK.as_millis();
     let mut arrived = None;
     while tries > 0 {
@@ -75,7 +74,7 @@ pub(crate) async fn hand_over(
 pub(crate) async fn drill(inbox: &Inbox, group: &str) -> Result<String, ReloadError> {
     let status = inbox.status().await?;
     let holder = check_drill(&status, group).map_err(ReloadError::Refused)?;
-    let order = Input::Event(Event::Drill(group.into()));
-    inbox.try_send(order)?;
+    let order = Event::Drill(group.into());
+    inbox.try_report(order)?;
     Ok(holder)
 }

@@ -16,6 +16,7 @@ use vipd_formats::types::GroupId;
 use vipd_linux::proxy::Supervisor;
 use vipd_linux::system::{autostart, notify};
 
+use crate::daemon::mailbox::loans::Loan;
 use crate::daemon::mailbox::messages::Output;
 use crate::daemon::state::files::NodeFiles;
 use crate::setup::options::{Options, SUCCESSOR_FILE};
@@ -53,7 +54,7 @@ pub(crate) struct Work {
 
 impl Work {
     /// Takes the outputs of the core thread, until [`Action::Exit`].
-    pub(crate) async fn carry_out(&self, mut outbox: mpsc::Receiver<Output>) -> End {
+    pub(crate) async fn carry_out(&self, mut outbox: mpsc::Receiver<Loan<Output>>) -> End {
         let (reports, proxy_events) = mpsc::channel(PROXY_EVENTS);
         let mut proxies = Supervisor::new(reports);
         let mut reach = Reach::default();
@@ -62,7 +63,7 @@ impl Work {
         forwarding.spawn(forward_proxy_events(Arc::clone(&self.shared), proxy_events));
         let (events, mut is_clean) = (&self.shared.events, true);
         let mut last_status = None;
-        while let Some(output) = outbox.recv().await {
+        while let Some(output) = outbox.recv().await.map(Loan::into_copy) {
             match output {
                 Output::Note(note) => {
                     is_clean &= note.kind != Name::StopTimedOut;

@@ -26,6 +26,7 @@ use vipd_operations::rollout::witness::{Fetched, fetch, heard_nodes, must_fetch}
 
 use crate::api::{ReloadError, Unavailable};
 use crate::daemon::mailbox::inbox::Inbox;
+use crate::daemon::mailbox::loans::Loan;
 use crate::daemon::mailbox::messages::{Input, NewConfig, Output};
 use crate::daemon::mailbox::outbox::Outbox;
 use crate::daemon::realtime::event_loop::{BUDGET, READY};
@@ -54,7 +55,7 @@ pub(super) struct Cluster {
     pub(super) name: String,
     pub(super) file: FileOnDisk,
     pub(super) inbox: Inbox,
-    outbox: Mutex<mpsc::Receiver<Output>>,
+    outbox: Mutex<mpsc::Receiver<Loan<Output>>>,
     state: Arc<StateDir>,
     membership: Arc<MembershipFile>,
     vote_file: VoteFile,
@@ -133,7 +134,7 @@ impl Cluster {
     pub(super) async fn serve(&self, events: &Arc<EventLog>) {
         let orders = async {
             let mut outbox = self.outbox.lock().await;
-            while let Some(output) = outbox.recv().await {
+            while let Some(output) = outbox.recv().await.map(Loan::into_copy) {
                 if let Output::Work(action, _) = output {
                     self.membership.save(action, &self.inbox);
                 } else if let Output::Note(mut note) = output {
@@ -355,6 +356,19 @@ impl CoreThread {
         None
     }
 
+    fn handle_event(&mut self, now: Instant, event: Event<'_>) {
+        if !matches!(event, Event::Stop | Event::Restart) {
+            return self.step(now, event);
+        }
+
+        // A witness cannot tell whether systemd starts it again after a stop.
+        if self.phase == Phase::Voting {
+            let is_stop = matches!(event, Event::Stop);
+            self.phase = Phase::LastVotes { until: now + LAST_VOTES, is_stop };
+            self.step(now, Event::Restart);
+        }
+    }
+
     #[allow(clippy::wildcard_enum_match_arm, reason = "all other requests are about groups")]
     fn handle_request(&mut self, now: Instant, input: Input, epoll: &Epoll) {
         match input {
@@ -362,16 +376,9 @@ impl CoreThread {
                 let mut status = self.node.status(now);
                 self.voter.complete(&mut status);
                 // The requester may be gone.
-                drop(to.send(status));
+                drop(to.send(self.voter.outbox.lend_status(status)));
             }
-            // A witness cannot tell whether systemd starts it again after a stop.
-            Input::Event(Event::Stop | Event::Restart) if self.phase != Phase::Voting => {}
-            Input::Event(end @ (Event::Stop | Event::Restart)) => {
-                let is_stop = matches!(end, Event::Stop);
-                self.phase = Phase::LastVotes { until: now + LAST_VOTES, is_stop };
-                self.step(now, Event::Restart);
-            }
-            Input::Event(event) => self.step(now, event),
+            Input::Event(event) => self.handle_event(now, event.into_copy()),
             Input::Ping(to) => drop(to.send(now)),
             Input::Reload(new, to) => {
                 let event = self.voter.begin_reload(*new, to, &self.node);

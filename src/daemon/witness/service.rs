@@ -22,7 +22,6 @@ use crate::api::access::Access;
 use crate::api::server::Server;
 use crate::api::{Backend, ReloadError, ReloadReport, Unavailable};
 use crate::daemon::mailbox::inbox::{self, ANSWER, Inbox};
-use crate::daemon::mailbox::messages::Input;
 use crate::daemon::tasks::{clocks, reload};
 use crate::setup::instance::Instance;
 use crate::setup::options::StartError;
@@ -87,7 +86,7 @@ struct Threads(Vec<(Inbox, JoinHandle<()>)>);
 impl Drop for Threads {
     fn drop(&mut self) {
         for (inbox, thread) in self.0.drain(..) {
-            inbox.send_blocking(Input::Event(Event::Restart));
+            inbox.report_blocking(Event::Restart);
             // A panic is in the log.
             let _ = thread.join();
         }

@@ -1,7 +1,8 @@
 //! Makes a thread run on time: real-time scheduling, timer slack, locked memory.
 //!
 //! glibc gives each thread its own malloc arena, and this must stay so: with a single arena
-//! (`M_ARENA_MAX`), the real-time thread would wait for locks that ordinary threads hold. That memory is
+//! (`M_ARENA_MAX`), the real-time thread would wait for locks that ordinary threads hold. For the
+//! same reason, it must not exchange blocks with them, so the daemon only lends its messages. An arena is
 //! locked as it is first used, so unused arenas cost only address space.
 #![allow(unsafe_code, reason = "no crate wraps sched_setscheduler for musl, nor MCL_ONFAULT")]
 
