@@ -4,6 +4,7 @@
 //! run, each run is reported until one passes.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -19,6 +20,7 @@ use vipd_data::status::{CheckStatus, GroupStatus, Status};
 use vipd_formats::config::{self, Config, Effect};
 use vipd_formats::types::Instant;
 use vipd_linux::check::{ProbeError, Prober};
+use vipd_linux::client::names::addresses_of;
 use vipd_linux::proxy::unit::has_run_for;
 use vipd_linux::system::boot::Boot;
 use vipd_linux::system::{clock, random};
@@ -81,8 +83,8 @@ struct Shared {
     patience: Mutex<Duration>,
     /// What the file says about the proxy, until the task has taken it.
     watched: Mutex<Option<Watched>>,
-    /// The group whose floating address the check asks.
-    asked_group: Mutex<Option<String>>,
+    /// See [`may_ask_group`].
+    may_ask_group: AtomicBool,
     results: Mutex<Results>,
 }
 
@@ -119,7 +121,7 @@ impl Checks {
             let same = was.remove(&check.name).filter(|r| r.check == *check);
             let runs = same.unwrap_or_else(|| self.start(check.clone(), config));
             *lock(&runs.shared.watched) = Some(Watched::by(check, config));
-            *lock(&runs.shared.asked_group) = asked_group(check, config);
+            runs.shared.may_ask_group.store(may_ask_group(check, config), Ordering::Relaxed);
             *lock(&runs.shared.patience) = config.check_patience(check);
             runs.shared.is_one_of_few.store(config.checks.len() <= FEW, Ordering::Relaxed);
             running.insert(check.name.clone(), runs);
@@ -169,19 +171,33 @@ impl Running {
     }
 }
 
-fn asked_group(check: &config::Check, config: &Config) -> Option<String> {
-    let target = check.what.target()?.ip();
-    let has_target = |group: &&config::Group| group.addresses.iter().any(|one| one.ip == target);
-    config.groups.iter().find(has_target).map(|group| group.name.clone())
+/// Whether the target of a check is a floating address, or a name that may stand for one.
+fn may_ask_group(check: &config::Check, config: &Config) -> bool {
+    let is_floating = |target: SocketAddr| config.written_addresses().contains(&target.ip());
+    check.what.host_name().is_some() || check.what.target().is_some_and(is_floating)
 }
 
 /// Whether the check cannot run, because this host drains the address that it asks.
-async fn is_shut_out(shared: &Shared, inbox: &Inbox) -> bool {
-    let Some(name) = lock(&shared.asked_group).clone() else { return false };
+async fn is_shut_out(check: &config::Check, shared: &Shared, inbox: &Inbox) -> bool {
+    if !shared.may_ask_group.load(Ordering::Relaxed) {
+        return false;
+    }
     let Ok(status) = inbox.status().await else { return false };
 
-    let group = status.groups.iter().find(|group| group.name == name);
-    group.and_then(GroupStatus::draining).is_some_and(|drain| drain.node == status.node)
+    let drains_here =
+        |group: &&GroupStatus| group.draining().is_some_and(|drain| drain.node == status.node);
+    let drained = status.groups.iter().filter(drains_here).flat_map(|group| &group.addresses);
+    let drained: Vec<IpAddr> =
+        drained.filter_map(|one| one.address.split('/').next()?.parse().ok()).collect();
+
+    !drained.is_empty() && asked_addresses(check).await.iter().any(|ip| drained.contains(ip))
+}
+
+async fn asked_addresses(check: &config::Check) -> Vec<IpAddr> {
+    let Some(name) = check.what.host_name() else {
+        return check.what.target().iter().map(SocketAddr::ip).collect();
+    };
+    timeout(check.timeout, addresses_of(name)).await.ok().and_then(Result::ok).unwrap_or_default()
 }
 
 /// Whether a first run is ignored during a boot. A database may well have another role.
@@ -237,10 +253,10 @@ async fn run(
         runs.begin(shared.run_now_requested.swap(false, Ordering::Relaxed));
         let began = clock::now();
         // A check that is shut out keeps its pass, so that this host can still replace a failing holder.
-        is_paused = is_paused && is_shut_out(&shared, &inbox).await;
+        is_paused = is_paused && is_shut_out(&check, &shared, &inbox).await;
         let mut answer = if is_paused { None } else { Some(prober.probe(check.timeout).await) };
         if matches!(answer, Some(Err(ProbeError::Failed(_)))) && !runs.has_failed() {
-            is_paused = is_shut_out(&shared, &inbox).await;
+            is_paused = is_shut_out(&check, &shared, &inbox).await;
             answer.take_if(|_| is_paused);
         }
 

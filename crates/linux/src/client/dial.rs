@@ -4,7 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 
 use socket2::SockRef;
-use tokio::net::{TcpSocket, TcpStream, lookup_host};
+use tokio::net::{TcpSocket, TcpStream};
+
+use super::names::addresses_of;
 
 /// Connects. The kernel sends the last packet of the handshake together with the first data, so
 /// that the server wakes up once, for the request. A connection that is reset without data is never
@@ -22,8 +24,8 @@ pub(crate) async fn dial(address: SocketAddr) -> io::Result<TcpStream> {
 /// Connects to the first address of a host that accepts; may block on a name lookup.
 pub(crate) async fn dial_host(host: &str, port: u16) -> io::Result<TcpStream> {
     let mut failed = io::Error::other("the name has no address");
-    for address in lookup_host((host, port)).await? {
-        match dial(address).await {
+    for ip in addresses_of(host).await? {
+        match dial((ip, port).into()).await {
             Ok(stream) => return Ok(stream),
             Err(e) => failed = e,
         }

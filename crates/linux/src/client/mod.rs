@@ -2,6 +2,7 @@
 
 pub(crate) mod dial;
 pub mod http;
+pub mod names;
 pub mod sessions;
 pub mod tls;
 pub(crate) mod web;

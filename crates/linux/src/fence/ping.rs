@@ -88,6 +88,6 @@ async fn resolve(target: &str) -> Option<IpAddr> {
     let six = target.strip_prefix("inet6:");
     let four = target.strip_prefix("inet:");
     let name = six.or(four).unwrap_or(target);
-    let mut found = tokio::net::lookup_host((name, 0)).await.ok()?.map(|address| address.ip());
+    let mut found = crate::client::names::addresses_of(name).await.ok()?.into_iter();
     found.find(|ip| (six.is_none() || ip.is_ipv6()) && (four.is_none() || ip.is_ipv4()))
 }
