@@ -23,6 +23,7 @@ impl FileKeys {
     }
 
     pub(super) fn build(mut self) -> Option<Config> {
+        super::rules::patience::derive_times(&mut self);
         let explicit: Vec<_> = self.nodes.iter().map(|n| n.priority.get()).collect();
         let derive = |g| Some((assign(&overrides(&self, g)).ok()?, safety(&self, g)));
         let derived: Vec<_> = self.groups.iter().map(derive).collect::<Option<_>>()?;

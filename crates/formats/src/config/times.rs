@@ -82,6 +82,25 @@ mod tests {
         )
     }
 
+    #[test]
+    fn the_watchdog_and_bgp_ride_out_the_pauses_that_the_lease_does() {
+        let seconds = |lease: &str, watchdog: &str| {
+            let tables = format!(
+                "bgp = true\n[watchdog]\ndevice = '/dev/watchdog0'\n{watchdog}\n\
+                 [bgp]\nas = 65100\npeers = [{{ address = '192.0.2.254', as = 65000 }}]"
+            );
+            let text = file(3, &format!(", lease = '{lease}'"), &tables)
+                .replace("192.0.2.9/24", "198.51.100.9/32");
+            let (config, _) = parse(&text).unwrap();
+            (config.watchdog.unwrap().timeout.as_secs(), config.bgp.unwrap().hold_time.as_secs())
+        };
+
+        assert_eq!(seconds("220ms", ""), (5, 3));
+        assert_eq!(seconds("3s", ""), (5, 5));
+        assert_eq!(seconds("10s", ""), (14, 15));
+        assert_eq!(seconds("10s", "timeout = '6s'"), (6, 15));
+    }
+
     fn patience_ms(text: &str) -> u128 {
         parse(text).unwrap().0.longest_patience().as_millis()
     }

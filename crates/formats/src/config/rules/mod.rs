@@ -8,7 +8,7 @@ mod group;
 mod hooks;
 mod ineffective;
 mod nodes;
-mod patience;
+pub(super) mod patience;
 mod proxy;
 mod reach;
 mod routing;

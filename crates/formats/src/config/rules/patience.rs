@@ -1,4 +1,4 @@
-//! Finds times that are less patient than the file seems to be. These are only warnings, because
+//! Keeps the times of a file as patient as its groups. Those that are written only get warnings, because
 //! such files work.
 
 use std::time::Duration;
@@ -10,6 +10,39 @@ use crate::config::{Diagnostic, Lease};
 use crate::types::Version;
 
 use super::safety;
+
+const LONGEST_SECONDS: u64 = 60;
+
+/// Gives the watchdog and BGP times that ride out the same pauses as the groups, unless the file has others.
+pub(in crate::config) fn derive_times(file: &mut FileKeys) {
+    if let (Some(time), Some(watchdog)) = (derived_watchdog_time(file), &mut file.watchdog) {
+        watchdog.timeout.or(time.max(watchdog.timeout.value()));
+    }
+    if let (Some(lease), Some(bgp)) = (file.written_lease(), &mut file.bgp) {
+        bgp.hold_time.or(Duration::from_secs(hold_seconds(lease)).max(bgp.hold_time.value()));
+    }
+}
+
+/// With `fence`, each host relies on the time of the others, so none may choose it by itself.
+fn derived_watchdog_time(file: &FileKeys) -> Option<Duration> {
+    let watchdog = file.watchdog.as_ref()?;
+    let seconds = watchdog_seconds(file.groups.iter().map(|group| patience(file, group)).max()?);
+
+    let is_free = watchdog.timeout.given().is_none() && !watchdog.fence.value();
+    (is_free && seconds <= LONGEST_SECONDS).then_some(Duration::from_secs(seconds))
+}
+
+fn watchdog_seconds(patience: Duration) -> u64 {
+    whole_seconds(patience.saturating_mul(4) / 3)
+}
+
+fn hold_seconds(lease: Duration) -> u64 {
+    whole_seconds(lease.saturating_mul(3) / 2)
+}
+
+fn whole_seconds(time: Duration) -> u64 {
+    time.as_secs().saturating_add((time.subsec_nanos() > 0).into())
+}
 
 pub(super) fn check(file: &FileKeys, found: &mut Vec<Diagnostic>) {
     found.extend(watchdog(file));
@@ -31,16 +64,15 @@ fn patience(file: &FileKeys, group: &GroupKeys) -> Duration {
 }
 
 fn watchdog(file: &FileKeys) -> Option<Diagnostic> {
-    const LONGEST_SECONDS: u128 = 60;
     let watchdog = file.watchdog.as_ref()?;
     let patience = file.groups.iter().map(|group| patience(file, group)).max()?;
     // A pause may begin just before one of the four keepalives.
     let tolerated = watchdog.timeout.value() / 4 * 3;
-    if tolerated >= patience {
+    if tolerated >= patience || derived_watchdog_time(file).is_some() {
         return None;
     }
     let at = watchdog.timeout.given().map_or(&watchdog.at, |timeout| &timeout.at);
-    let seconds = (patience.as_millis() * 4).div_ceil(3000);
+    let seconds = watchdog_seconds(patience);
     let help = if seconds <= LONGEST_SECONDS {
         format!("write `timeout = \"{seconds}s\"` or more")
     } else {
@@ -63,8 +95,8 @@ fn hold_time(file: &FileKeys) -> Option<Diagnostic> {
     if tolerated >= lease.value {
         return None;
     }
-    let at = bgp.hold_time.given().map_or(&bgp.at, |time| &time.at);
-    let seconds = (lease.value.as_millis() * 3).div_ceil(2000);
+    let at = &bgp.hold_time.given()?.at;
+    let seconds = hold_seconds(lease.value);
     let d = Diagnostic::warning(at.clone(), "the hold time of BGP is less patient than the lease")
         .label(format!("the routers may drop the routes after a pause of {}s", tolerated.as_secs()))
         .related(lease.at.clone(), "no other host takes over for this time");

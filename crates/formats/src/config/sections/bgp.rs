@@ -17,7 +17,8 @@ table! {
         /// The routers of each node without `bgp-peers`.
         peers: Vec<PeerKeys> =
             key("peers", PEERS).default("[]").example(r#"[{ address = "10.1.1.1", as = 65000 }]"#);
-        /// A session ends if it is silent for so many whole seconds. A router may ask for less.
+        /// A session ends if it is silent for so many whole seconds. A router may ask for less. The default
+        /// is at least one and a half times the `lease`.
         hold_time: Field<Duration> = key("hold-time", time(3000, HOUR)).default("3s").example("9s");
         /// The communities of all routes: "65000:100", a large one such as "4200000000:1:2",
         /// "no-export" or "no-advertise".

@@ -10,7 +10,7 @@ table! {
         /// Its device, the same on every node.
         device: Field<PathBuf> = key("device", Text(&PATH)).required().example("/dev/watchdog0");
         /// The time from the last keepalive to the reset, in whole seconds. vipd sends four
-        /// keepalives in this time.
+        /// keepalives in this time. Without `fence`, the default grows with a long `lease` or `interval`.
         timeout: Field<Duration> = key("timeout", time(2_000, 60_000)).default("5s");
         /// Whether vipd itself reboots a host that must be reset. If not, or if it lacks the right
         /// to reboot, it only stops the keepalives.
