@@ -18,7 +18,7 @@ use super::decisions::operator;
 use super::failure::Failure;
 use super::removal::Removal;
 use super::terminal::{self, confirmed, json, print, print_text, stderr_color};
-use super::{check, file, settling};
+use super::{check, file, firewall, settling};
 
 pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<u8, Failure> {
     let (name, text) = file(&args.file)?;
@@ -75,6 +75,10 @@ pub(super) async fn apply_text(
 ) -> Result<u8, Failure> {
     let client = Client::new(common.socket());
     let mut asked = ApplyRequest { dry_run: true, overwrite: how.overwrite, base, by: operator() };
+
+    if let Some(advice) = firewall_advice(&client, text).await {
+        let _ = write!(io::stderr(), "{advice}");
+    }
 
     let found_here = new_findings(&client, text).await;
     let send = async |asked: &ApplyRequest| {
@@ -137,6 +141,12 @@ fn show(
 async fn plan_removal(client: &Client, text: &str) -> Option<Removal> {
     let (new, _) = config::parse(text).ok()?;
     Removal::plan(&client.status().await.ok()?, |node| new.node_ix(node).is_some())
+}
+
+async fn firewall_advice(client: &Client, text: &str) -> Option<String> {
+    let (_, installed) = file(CONFIG_FILE.as_ref()).ok()?;
+    let ((old, _), (new, _)) = (config::parse(&installed).ok()?, config::parse(text).ok()?);
+    firewall::advice_for_change(&old, &new, &client.status().await.ok()?.node).await
 }
 
 /// The warnings and errors that `vipctl check` finds on this host for `text`, and not for the file in force.

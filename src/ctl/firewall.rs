@@ -76,6 +76,23 @@ pub(super) async fn advice(config: &Config, me: &str) -> String {
     )
 }
 
+/// The same for what a new file needs besides, such as the adverts for a first IPv6 address.
+pub(super) async fn advice_for_change(old: &Config, new: &Config, me: &str) -> Option<String> {
+    let has_same_voters = old.voters().map(|one| one.name).eq(new.voters().map(|one| one.name));
+    let (known, mut needed) = (openings(old, me), openings(new, me));
+    needed.retain(|opening| !known.contains(opening));
+
+    // `vipctl node` gives the advice for other hosts.
+    if needed.is_empty() || !has_same_voters {
+        return None;
+    }
+    let (name, steps) = Firewall::find(new).await?.steps(&needed)?;
+    Some(format!(
+        "This host runs {name}, which must let more in for this file. Run this here, and the like on the \
+         other hosts:\n{steps}\n"
+    ))
+}
+
 /// How to open the proxy's port, so that the nodes can try it at each other's own addresses.
 ///
 /// A rule for the nodes alone would let that test pass on a host that has lost the rule for its clients.

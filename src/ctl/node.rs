@@ -339,7 +339,13 @@ async fn start_and_finish(
     if !welcome.starts_last {
         start().await?;
     }
-    let report = joining.finish().await.map_err(|e| e.to_string()).and_then(|report| report);
+    let report = joining.finish().await.map_err(|why| {
+        Failure::Other(format!(
+            "the host that has invited this one did not answer: {why}\nThe other hosts may have loaded the \
+             file with this one all the same. If `vipctl wait` fails here, run `vipctl node add` there \
+             again, and `vipctl join` with the new token"
+        ))
+    })?;
     let mut report = report.map_err(|why| {
         Failure::Other(format!(
             "the other hosts did not load the file with this one: {why}\nRepair that, and {REPEAT}"

@@ -232,7 +232,11 @@ fn firewall_results(config: &Config, facts: &Facts, status: Option<&Status>) -> 
         )));
     }
     if results.is_empty() && facts.trouble.is_none() && !facts.is_firewall_untested {
-        let text = "the firewall of this host lets the other hosts in".to_owned();
+        let has_ipv6 =
+            config.groups.iter().flat_map(|group| &group.addresses).any(|one| one.ip.is_ipv6());
+        let untested =
+            if has_ipv6 { " over IPv4; the adverts for IPv6 were not tested" } else { "" };
+        let text = format!("the firewall of this host lets the other hosts in{untested}");
         results.push(Diagnosis::good("firewall", text));
     }
     results

@@ -150,7 +150,7 @@ impl<'a> Report<'a> {
     fn only_in(&mut self, sign: char, group: &Group, other: &Group) {
         // There can be tens of thousands of addresses, and the lease must be renewed meanwhile.
         let known: BTreeSet<&Address> = other.addresses.iter().collect();
-        for a in group.addresses.iter().filter(|a| !known.contains(a)) {
+        for a in group.addresses.iter().filter(|a| !a.derived && !known.contains(a)) {
             self.push(format!("{sign} address {}/{}", a.ip, a.prefix));
         }
         for route in group.routes.iter().filter(|route| !other.routes.contains(route)) {

@@ -388,6 +388,12 @@ pub fn costs(old: &Config, new: &Config) -> Vec<String> {
                 "{} restarts: its connections are cut, and clients get no answer for about {pause}",
                 is.name
             ));
+            if was.families().count() < is.families().count() {
+                costs.push(
+                    "to avoid that, put the addresses of the new family into a group of their own"
+                        .to_owned(),
+                );
+            }
         }
     }
     costs.extend(missing_lease(old, new));
