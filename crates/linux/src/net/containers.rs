@@ -43,8 +43,15 @@ fn is_inner<'a>(kind: Kind, name: &str, mut ports: impl Iterator<Item = (Kind, &
 
     let leads_out = |port: &str| is_card(port) && !is_of_engine(name);
     ports.all(|(kind, port)| {
-        matches!(kind, Kind::Tun | Kind::Dummy) || (kind == Kind::Veth && !leads_out(port))
+        kind == Kind::Dummy
+            || (kind == Kind::Tun && !is_of_vpn(port))
+            || (kind == Kind::Veth && !leads_out(port))
     })
+}
+
+/// Whether a tap has a name that a VPN gives. Those of guests are `vnet0`, `tap100i0` or `tap1a2b3c4d`.
+fn is_of_vpn(name: &str) -> bool {
+    name.strip_prefix("tap").is_some_and(|rest| rest.starts_with('_') || rest.parse::<u8>().is_ok())
 }
 
 /// Whether a bridge has a name that Docker or Podman gives.
@@ -63,7 +70,12 @@ mod tests {
     fn a_network_with_a_card_is_no_network_of_containers() {
         let guests = [(Kind::Veth, "veth1a2b"), (Kind::Tun, "vnet0"), (Kind::Dummy, "lxdbr0-mtu")];
         assert!(is_inner(Kind::Bridge, "lxcbr0", guests.into_iter()));
-        for card in [(Kind::Other, "eno2"), (Kind::Vlan, "vlan7"), (Kind::Veth, "eth1")] {
+        for card in [
+            (Kind::Other, "eno2"),
+            (Kind::Vlan, "vlan7"),
+            (Kind::Veth, "eth1"),
+            (Kind::Tun, "tap0"),
+        ] {
             assert!(!is_inner(Kind::Bridge, "br1", guests.into_iter().chain([card])), "{card:?}");
         }
 

@@ -27,15 +27,18 @@ pub fn is_enabled(unit: &str) -> bool {
 /// It does if it is not masked, and another unit has a link to it, or starts and names it. Only units in
 /// the first of the `directories` are read, because those of packages do not name vipd.
 fn starts(directories: &[&Path], unit: &str, depth: u8) -> bool {
-    let mask = fs::read_link(directories[0].join(unit));
-    if mask.is_ok_and(|target| target == Path::new("/dev/null")) {
+    if is_mask(&directories[0].join(unit)) {
         return false;
     }
 
-    let mut lists = directories.iter().flat_map(|directory| entries(directory)).filter(|path| {
+    let lists = directories.iter().flat_map(|directory| entries(directory)).filter(|path| {
         path.extension().is_some_and(|ending| ending == "wants" || ending == "requires")
     });
-    if lists.any(|list| list.join(unit).is_symlink()) {
+    // The administrator's link to /dev/null overrides that of a package in a list of the same name.
+    let is_overridden = |list: &Path| {
+        list.file_name().is_some_and(|name| is_mask(&directories[0].join(name).join(unit)))
+    };
+    if lists.filter(|list| !is_overridden(list)).any(|list| list.join(unit).is_symlink()) {
         return true;
     }
 
@@ -44,6 +47,10 @@ fn starts(directories: &[&Path], unit: &str, depth: u8) -> bool {
         |name: &str| Path::new(name).extension().is_some_and(|ending| ending == "target");
     let runs = |other: &String| is_target(other) || starts(directories, other, depth - 1);
     depth > 0 && units_that_start(directories[0], unit).iter().any(runs)
+}
+
+fn is_mask(path: &Path) -> bool {
+    fs::read_link(path).is_ok_and(|target| target == Path::new("/dev/null"))
 }
 
 /// The units whose file or drop-ins in this directory start `unit`.
@@ -114,6 +121,22 @@ mod tests {
 
         fs::write(&drop_in, "[Unit]\nAfter=vipd.service\n#Wants=vipd.service\n").unwrap();
         assert!(!is_enabled(), "an order starts nothing");
+        fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[test]
+    fn a_link_to_nothing_overrides_that_of_a_package() {
+        let dir = std::env::temp_dir().join(format!("vipd-overridden-{}", std::process::id()));
+        let [own, vendor] = ["etc", "lib"].map(|name| dir.join(name));
+        let link = |directory: &Path, target| {
+            let wants = directory.join("multi-user.target.wants");
+            fs::create_dir_all(&wants).unwrap();
+            symlink(target, wants.join("vipd.service")).unwrap();
+            starts(&[&own, &vendor], "vipd.service", MAX_DEPTH)
+        };
+
+        assert!(link(&vendor, "../vipd.service"));
+        assert!(!link(&own, "/dev/null"));
         fs::remove_dir_all(&dir).unwrap();
     }
 }
