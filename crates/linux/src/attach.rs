@@ -64,6 +64,10 @@ pub async fn run_among(group: &Group, all: &[Group], verb: AgentVerb, tag: &str)
         Ok(exit) => exit,
         Err(why) => return AgentAnswer::Failed(why.into()),
     };
+    if (exit.status, verb) == (NOT_HERE, AgentVerb::Monitor) && exit.warnings().next().is_some() {
+        return AgentAnswer::ElsewhereWithWarning;
+    }
+
     for warning in exit.warnings() {
         tracing::warn!("{}: {warning}", group.name);
     }

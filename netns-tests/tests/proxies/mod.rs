@@ -25,6 +25,7 @@ mod sessions;
 mod settings;
 mod site;
 mod standing;
+mod stranded;
 mod systemd_proxies;
 mod trial;
 mod two_addresses;

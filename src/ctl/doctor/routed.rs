@@ -111,7 +111,7 @@ async fn agent(group: &Group) -> Diagnosis {
         .await
     {
         AgentAnswer::Here | AgentAnswer::Accepted => "here",
-        AgentAnswer::Elsewhere => "not here",
+        AgentAnswer::Elsewhere | AgentAnswer::ElsewhereWithWarning => "not here",
         AgentAnswer::Failed(why) => {
             return Diagnosis::bad("attach", format!("this host could not attach {name}: {why}"))
                 .fix("correct what the error names; clouds.md says what each agent needs");

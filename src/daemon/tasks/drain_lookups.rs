@@ -121,6 +121,8 @@ fn find_local_clients(
 ) -> impl Iterator<Item = DrainEvent> {
     let all: Vec<_> = groups.iter().flat_map(|(_, addresses)| addresses).copied().collect();
     let by_address = sockdiag::local_use(&all, Duration::from_secs(1)).unwrap_or_default();
+    let is_transparent =
+        sockdiag::has_transparent_proxy(Duration::from_millis(300)).unwrap_or_default();
 
     groups.into_iter().map(move |(group, addresses)| {
         let uses = || addresses.iter().filter_map(|ip| by_address.get(ip));
@@ -128,6 +130,7 @@ fn find_local_clients(
             open: uses().map(|one| one.open).sum(),
             recent: uses().map(|one| one.recent).sum(),
             is_name_server: addresses.iter().any(|ip| resolvers.contains(ip)),
+            is_transparent,
         };
         DrainEvent::LocalUse(group, found)
     })

@@ -8,7 +8,7 @@ use vipd_data::event::Action;
 use vipd_data::message;
 use vipd_data::status::reason::{LossReason, Reason};
 use vipd_formats::types::{Centis, Family, Instant, Mac, Priority, VoterIx};
-use vipd_formats::wire::client_probe::Packet;
+use vipd_formats::wire::client_probe::{Answer, Packet};
 use vipd_formats::wire::peer::name_hash;
 use vipd_formats::wire::peer::pair::{PairContent, PairRole, PairState};
 
@@ -95,6 +95,27 @@ impl Group {
         {
             let ping = Packet { source, target, mac, port: None };
             out.push(Action::ProbeIp(ifindex, ping));
+        }
+    }
+
+    /// Another machine has answered a probe for an address of the group, whose clients use `port`.
+    pub(crate) fn probe_answered(
+        &mut self,
+        now: Instant,
+        (ip, port): (IpAddr, u16),
+        answer: Answer,
+        out: &mut Out<'_>,
+    ) {
+        if self.state() != State::Backup {
+            return;
+        }
+
+        if let Answer::Neighbour(mac) = answer {
+            self.pair.try_stranger((ip, port), mac, &self.router, out);
+        } else if answer == Answer::Accepted(port)
+            && self.pair.follow_stranger(now, &mut self.router)
+        {
+            self.note(now, message::Neighbour::ServedByStranger(ip), out);
         }
     }
 

@@ -518,6 +518,18 @@ impl Node {
         if let ProbeEvent::Answer { ifindex, ip, answer } = event {
             if let Some((id, _)) = kernel.group_of_address(ip) {
                 self.holders.record_answer(now, id);
+                let lonely = host
+                    .groups()
+                    .get(&id)
+                    .filter(|group| !group.is_leased() && group.pair.has_heard_nobody());
+                if let Some(port) =
+                    lonely.and_then(|group| host.config().client_port(&group.config.name))
+                {
+                    host.with_group(id, out, |group, out| {
+                        group.probe_answered(now, (ip, port), answer, out)
+                    });
+                    has_changed = true;
+                }
             } else {
                 for group in host.groups_mut(&EVERY_GROUP) {
                     let has_partners = group.affinity.has_partners();
@@ -744,6 +756,7 @@ impl Node {
         out: &mut Vec<Action>,
     ) {
         if let Some(result) = self.attachments.on_answer(now, run, answer, out) {
+            self.attachments.inform_groups(&mut self.host);
             self.on_check_result(now, &result, out);
             self.peer_health.mark_changed();
         }
@@ -1068,9 +1081,12 @@ impl Node {
             self.host.new_checks.record_pass(&result.name);
         }
 
+        let rollout_ends_at = self.host.new_checks.rollout_ends_at(&result.name);
         let (mut change, mut warning) = (None, None);
         let mut is_quiet = false;
         self.host.each_group(out, |group, out| {
+            // A backup that waited, too, would seem better than the holder for just as long.
+            group.health.await_rollout(&result.name, rollout_ends_at.filter(|_| group.is_active()));
             let old = group.health.get(&result.name);
             let old_sign = old.and_then(|check| check.sign);
             let old_servers = old.map(|check| check.servers.clone()).unwrap_or_default();

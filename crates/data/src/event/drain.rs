@@ -116,6 +116,9 @@ pub struct LocalUse {
     pub recent: usize,
     /// Whether one of the addresses is a name server of this host.
     pub is_name_server: bool,
+    /// Whether a proxy connects with its clients' addresses. Its servers would answer the new holder.
+    #[serde(default)]
+    pub is_transparent: bool,
 }
 
 impl LocalUse {

@@ -370,7 +370,7 @@ pub struct ProxyFailures {
     pub ago: Vec<Duration>,
     /// The text of the last one.
     pub last: Option<Box<str>>,
-    /// Whether it is a database that somebody has stopped since the boot.
+    /// Whether somebody has stopped it since the boot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stopped: bool,
 }
@@ -956,4 +956,6 @@ pub enum ProxyNotice {
     TriggeredBy(Box<str>),
     /// The unit has no process, and only starts these others.
     NoProcess(Box<str>),
+    /// The unit has refused its last reload, so it probably would not start either.
+    ReloadFailed,
 }

@@ -46,6 +46,8 @@ pub enum AgentAnswer {
     Here,
     /// It does not.
     Elsewhere,
+    /// It does not, and a `start` would do harm, such as displacing the host's own public address.
+    ElsewhereWithWarning,
     /// An error, without secrets.
     Failed(Box<str>),
 }

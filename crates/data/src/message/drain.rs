@@ -161,7 +161,8 @@ pub fn drain_obstacle(node: &str, obstacle: Obstacle) -> String {
         ),
         Obstacle::LocalClients => {
             format!(
-                "programs or containers on {node} itself use the address, and could not connect during a drain"
+                "programs or containers on {node} itself use the address, or its proxy connects with \
+                 the clients' addresses. Such connections would hang during a drain"
             )
         }
         Obstacle::LargeReceive => format!(

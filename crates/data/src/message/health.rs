@@ -478,6 +478,12 @@ impl Proxy<'_> {
                 "If the service ends, vipd does not notice, and clients get no answer",
                 format!("Name {parts} in the file instead"),
             ),
+            ProxyState::Notice(ProxyNotice::ReloadFailed) => warn(
+                Name::ProxyNotice,
+                format!("the last reload of {proxy} has failed"),
+                "It serves with its earlier configuration, and may not start after a crash or a reboot",
+                format!("{}. After the repair, run `systemctl reload {proxy}`", self.read_log()),
+            ),
             ProxyState::Notice(ProxyNotice::Enabled) => warn(
                 Name::ProxyNotice,
                 format!("{proxy} is enabled, so systemd starts it at boot"),

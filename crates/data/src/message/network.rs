@@ -62,6 +62,7 @@ pub enum Neighbour<'a> {
     Returned { node: &'a str, ip: IpAddr },
     NoneHeard,
     ConflictSeen { ip: IpAddr, mac: Mac },
+    ServedByStranger(IpAddr),
     ConflictReported(&'a str),
     Conflict { ip: IpAddr, mac: Mac, node: Option<&'a str> },
 }
@@ -91,6 +92,14 @@ impl From<Neighbour<'_>> for Words {
                 format!("{mac} also answers for {ip}, which this node holds"),
                 "Some clients may reach that machine, so vipd announces the address again",
                 "Remove the address there",
+            ),
+            Neighbour::ServedByStranger(ip) => warn(
+                Name::AddressConflict,
+                format!(
+                    "an unknown machine accepts clients on {ip}, and this host has heard no other node"
+                ),
+                "They stay there, and this host takes over only when that machine falls silent",
+                "If this host was removed from its cluster, uninstall vipd here",
             ),
             Neighbour::ConflictReported(what) => error(
                 Name::AddressConflict,

@@ -6,7 +6,7 @@ use netns_tests::cluster::printed;
 use netns_tests::netns::run_in;
 use netns_tests::peer::cloud::{ADDRESS, Cloud};
 use netns_tests::routed::{Fault, LIMIT, Routed, VIP, VIPS, addresses};
-use netns_tests::{Result, Stamp, wait_until};
+use netns_tests::{Result, Stamp, pause, wait_until};
 
 use super::{assert_no_run_failed, call, install, start};
 use crate::common::MS;
@@ -108,6 +108,28 @@ fn check_and_doctor_name_the_address_that_a_takeover_then_displaces() -> Result 
     wait_until("a warning", LIMIT, || Ok(site.cluster.process(next).log().contains(&displaced)))?;
     let text = examine(&mut site, holder, "check", "")?;
     assert!(text.contains("note: it is not known whether"), "{text}");
+    Ok(())
+}
+
+#[test]
+fn a_backup_that_would_lose_its_public_address_is_chosen_last() -> Result {
+    let (mut site, cloud) = account("last")?;
+    let keys = keys(&site)?;
+    (0..3).try_for_each(|n| configure_secondary(&site, n))?;
+    start(&mut site, &keys)?;
+    let holder = site.wait_ready()?;
+    let backups: Vec<_> = (0..3).filter(|n| *n != holder).collect();
+    let (preferred, other) = (backups[0], backups[1]);
+
+    // A new run of vipd asks its agent at once.
+    site.cluster.hosts[preferred].ip(&format!("addr del {}/24 dev eth1", secondary(preferred)))?;
+    site.cause(Fault::Restart, preferred)?;
+    pause(15_000 * MS);
+
+    let clients = site.clients(&VIPS[..1], 50 * MS)?;
+    site.cause(Fault::PowerLoss, holder)?;
+    clients.wait_served_by(|n| n == other)?;
+    assert_eq!(cloud.state().ec2.public[&primary(preferred)], own_public(preferred));
     Ok(())
 }
 

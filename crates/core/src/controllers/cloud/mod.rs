@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use vipd_data::event::Action;
 use vipd_data::event::check::CheckResult;
+use vipd_data::event::range::EVERY_GROUP;
 use vipd_data::event::reach::{AgentAnswer, AgentCall, AttachStatus};
 use vipd_data::message::Cloud;
 use vipd_data::status::{Condition, GroupStatus};
@@ -45,6 +46,8 @@ struct Attachment {
     call: Option<AgentCall>,
     /// When the last call began.
     began: Instant,
+    /// The agent has said that a takeover by this host would do harm.
+    would_harm: bool,
 }
 
 impl Attachments {
@@ -64,6 +67,7 @@ impl Attachments {
                 schedule: Schedule::new(now, host.groups().get(id).is_some_and(holds)),
                 call: None,
                 began: now,
+                would_harm: false,
             };
             self.groups.insert(*id, same.unwrap_or_else(new));
         }
@@ -112,6 +116,7 @@ impl Attachments {
             .values_mut()
             .find(|of| of.call.as_ref().is_some_and(|call| call.run == run))?;
         this.call = None;
+        this.would_harm = *answer == AgentAnswer::ElsewhereWithWarning;
         let passed = !this.schedule.is_recovering() && !matches!(answer, AgentAnswer::Failed(_));
         let (found, note) = this.schedule.answered(now, answer);
         out.extend(note.map(|words| Action::group_note(now, Some(&this.name), words)));
@@ -131,8 +136,20 @@ impl Attachments {
     /// Tells the other nodes which groups are attached here.
     pub(crate) fn entries(&self) -> impl Iterator<Item = Payload> {
         self.groups.values().map(|of| {
-            Fact::Attached { group: &of.name }.entry(of.schedule.is_attached(), Duration::ZERO, "")
+            let text = if of.would_harm { Fact::WOULD_HARM } else { "" };
+            Fact::Attached { group: &of.name }.entry(
+                of.schedule.is_attached(),
+                Duration::ZERO,
+                text,
+            )
         })
+    }
+
+    /// Tells each group whether a takeover by this host would do harm.
+    pub(crate) fn inform_groups(&self, host: &mut Host) {
+        for group in host.groups_mut(&EVERY_GROUP) {
+            group.readiness.would_harm = self.groups.get(&group.id).is_some_and(|of| of.would_harm);
+        }
     }
 
     /// Adds what the holder knows to the status of a group.

@@ -106,8 +106,10 @@ impl Schedule {
                 self.enter(Phase::Attached);
                 self.look_again(now)
             }
-            (AgentAnswer::Elsewhere, Phase::Waiting { .. }) => (now, AgentVerb::Start),
-            (AgentAnswer::Elsewhere, _) => {
+            (AgentAnswer::Elsewhere | AgentAnswer::ElsewhereWithWarning, Phase::Waiting { .. }) => {
+                (now, AgentVerb::Start)
+            }
+            (AgentAnswer::Elsewhere | AgentAnswer::ElsewhereWithWarning, _) => {
                 note = (self.phase == Phase::Attached).then(|| Cloud::Taken.into());
                 self.enter(Phase::Waiting { since: now });
                 (now, AgentVerb::Start)

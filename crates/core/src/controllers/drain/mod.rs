@@ -127,6 +127,7 @@ impl Drains {
                 {
                     details.has_local_clients = found.is_regular();
                     own.preparation.knows_local_use = true;
+                    own.preparation.is_transparent = found.is_transparent;
                 }
             }
             DrainEvent::FrameArrived(token) => {

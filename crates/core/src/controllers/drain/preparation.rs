@@ -23,6 +23,7 @@ pub(super) struct Preparation {
     /// The test frames that have not arrived, by sender and token.
     frames: Vec<(VoterIx, u64)>,
     pub(super) knows_local_use: bool,
+    pub(super) is_transparent: bool,
 }
 
 impl Preparation {
@@ -35,7 +36,14 @@ impl Preparation {
             let name = step.host.voter_name(node);
             frames.extend(addresses.iter().map(|ip| (node, token(drain.id, &name, *ip))));
         }
-        Self { successors, unagreed: successors, refusal: None, frames, knows_local_use: false }
+        Self {
+            successors,
+            unagreed: successors,
+            refusal: None,
+            frames,
+            knows_local_use: false,
+            is_transparent: false,
+        }
     }
 
     pub(super) fn record_grant(&mut self, from: VoterIx) {
@@ -96,6 +104,9 @@ impl Drain {
         let is_due = self.due.is_some_and(|at| step.now >= at);
         if is_due && let Err(why) = GroupLinks::of(self.group, step) {
             return Some(why);
+        }
+        if self.progress.as_ref().is_some_and(|own| own.preparation.is_transparent) {
+            return Some(Obstacle::LocalClients);
         }
         if !self.details.is_automatic {
             return None;

@@ -29,6 +29,8 @@ struct Comparison {
     by_offer: Answer,
     /// The best answer of another backup.
     rival: Option<Answer>,
+    /// Another backup is ready, and the agent of its cloud has no warning.
+    has_harmless_rival: bool,
 }
 
 impl PeerHealth {
@@ -102,7 +104,8 @@ impl PeerHealth {
             let answer = answers.get(&group.id)?;
             Some((group, answer))
         }) {
-            let Comparison { holder, contact, rival, .. } = &comparisons[&group.id];
+            let Comparison { holder, contact, rival, has_harmless_rival, .. } =
+                &comparisons[&group.id];
             let readiness = &mut group.readiness;
             let before = (readiness.allows_move(), readiness.is_chosen_last);
 
@@ -111,7 +114,8 @@ impl PeerHealth {
             // The loss of the holder must not change the order of the backups.
             if contact.is_some_and(|contact| contact != Contact::Missing) {
                 readiness.is_chosen_last =
-                    rival.as_ref().is_some_and(|rival| answer.is_worse_than(rival));
+                    rival.as_ref().is_some_and(|rival| answer.is_worse_than(rival))
+                        || (readiness.would_harm && *has_harmless_rival);
             }
             has_changed |= before != (readiness.allows_move(), readiness.is_chosen_last);
         }
@@ -131,11 +135,19 @@ impl PeerHealth {
 
         let by_offer = self.answer_by_offer(now, group, host.me());
 
-        let backups = present(host, now).filter(|node| holder != Some(*node));
-        let answers = backups.filter_map(|node| self.answer_of_backup(host, now, group, node));
+        let backups = || present(host, now).filter(|node| holder != Some(*node));
+        let answers = backups().filter_map(|node| self.answer_of_backup(host, now, group, node));
         let rival =
             answers.reduce(|best, next| if best.is_worse_than(&next) { next } else { best });
-        Comparison { holder, contact, by_offer, rival }
+
+        let is_harmless = |node: &VoterIx| {
+            let attached = self.fact(now, *node, Fact::Attached { group: &group.config.name });
+            attached.is_some_and(|report| report.text != Fact::WOULD_HARM)
+        };
+        let has_harmless_rival = backups()
+            .filter(is_harmless)
+            .any(|node| self.answer_of_backup(host, now, group, node) == Some(Answer::Yes));
+        Comparison { holder, contact, by_offer, rival, has_harmless_rival }
     }
 
     fn contact(&self, host: &Host, now: Instant, group: &Group, node: VoterIx) -> Contact {

@@ -57,6 +57,8 @@ pub(crate) struct CheckState {
     is_restart_paused: bool,
     /// It failed while this host had no network, and does not count before this time.
     excused_until: Option<Instant>,
+    /// It is new, and no failure counts before this time.
+    rollout_ends_at: Option<Instant>,
     /// Another node reports that the check passes there.
     pub(crate) passes_elsewhere: bool,
     /// When that was last so.
@@ -191,6 +193,7 @@ fn unknown(now: Instant, check: &config::Check) -> CheckState {
         awaits_restart: false,
         is_restart_paused: false,
         excused_until: None,
+        rollout_ends_at: None,
         passes_elsewhere: false,
         passed_elsewhere_at: now,
         config: check.clone(),
@@ -446,11 +449,18 @@ impl Health {
             check.down_since = check.down_since.min(since.before(check.config.interval / 2));
         }
 
-        check.excused_until = None;
+        let may_wait = check.verdict == Some(false) && !check.is_required();
+        check.excused_until = check.rollout_ends_at.filter(|at| may_wait && now < *at);
         if let Some(interruption) = self.interruption.as_ref().filter(|_| !first) {
             check.excuse(interruption);
         }
         Some((check.clone(), first))
+    }
+
+    pub(crate) fn await_rollout(&mut self, name: &str, until: Option<Instant>) {
+        if let Some(check) = self.checks.iter_mut().find(|check| *check.name == *name) {
+            check.rollout_ends_at = until;
+        }
     }
 
     /// This holder has had no network for some time. What its checks found then is old evidence.

@@ -1,7 +1,7 @@
 //! The checks that a reload has added or changed, and that have not passed on any host since.
 //!
-//! Such a check may simply be wrong, so its failure is no evidence of an outage. It moves the address
-//! like any other.
+//! Such a check may simply be wrong, so its failure is no evidence of an outage. Once all hosts have had the
+//! time to run it, it moves the address like any other.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -52,6 +52,11 @@ impl NewChecks {
 
     pub(crate) fn record_passes_elsewhere(&mut self, now: Instant, passes: impl Fn(&str) -> bool) {
         self.0.retain(|check, since| now < *since + ROLLOUT_TIME || !passes(check));
+    }
+
+    /// Until when other hosts may still lack a new check, and so seem to be better.
+    pub(crate) fn rollout_ends_at(&self, check: &str) -> Option<Instant> {
+        Some(*self.0.get(check)? + ROLLOUT_TIME)
     }
 
     pub(crate) fn contains(&self, check: &str) -> bool {

@@ -79,6 +79,8 @@ pub(crate) struct Readiness {
     pub(crate) is_current: bool,
     /// Another backup has a better answer. That outlasts the holder, when it begins to matter.
     pub(crate) is_chosen_last: bool,
+    /// The agent of the cloud warns of a takeover by this host, which only orders equal backups.
+    pub(crate) would_harm: bool,
     /// Why the service of this host could not be tested.
     pub(crate) untested: Option<String>,
 
@@ -98,6 +100,7 @@ impl Readiness {
             holder: None,
             is_current: false,
             is_chosen_last: false,
+            would_harm: false,
             untested: None,
             without_contact: Lasting::default(),
             without_proxy: Lasting::default(),

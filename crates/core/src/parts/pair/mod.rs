@@ -159,6 +159,8 @@ pub(crate) struct Pair {
     able_since: Option<Instant>,
     /// When it may next look for a holder that it has never heard.
     look_at: Instant,
+    /// An unknown machine has accepted clients of the group.
+    has_met_stranger: bool,
     outgoing: Outgoing,
 }
 

@@ -146,7 +146,7 @@ impl ProxySupervisor {
     pub(crate) fn failure_history(&self, now: Instant, group: &str) -> Option<ProxyFailures> {
         let ago: Vec<_> = self.failures.iter().map(|at| self.ago(now, *at)).collect();
         let (group, last) = (group.to_owned(), self.last_failure.clone());
-        let is_stopped = self.has_lasting_stop();
+        let is_stopped = self.is_stopped_by_operator();
         (!ago.is_empty() || is_stopped).then_some(ProxyFailures { group, ago, last, is_stopped })
     }
 
@@ -159,9 +159,9 @@ impl ProxySupervisor {
         self.config.failure_expiry.saturating_sub(expires.since(now))
     }
 
-    /// Whether the failures or a lasting stop have changed since the last call.
+    /// Whether the failures or a stop have changed since the last call.
     pub(crate) fn take_failures_changed(&mut self) -> bool {
-        let is_stopped = self.has_lasting_stop();
+        let is_stopped = self.is_stopped_by_operator();
         let has_stop_changed = std::mem::replace(&mut self.is_stop_saved, is_stopped) != is_stopped;
         std::mem::take(&mut self.failures_changed) || has_stop_changed
     }

@@ -56,17 +56,15 @@ impl ProxySupervisor {
         }
     }
 
-    /// Whether a stop is in force that also outlasts a restart of vipd.
-    pub(super) fn has_lasting_stop(&self) -> bool {
+    /// Whether a stop is in force that does not end when clients need the proxy.
+    fn has_lasting_stop(&self) -> bool {
         self.is_stopped_by_operator() && self.config.is_database_server()
     }
 
-    /// Continues such a stop.
+    /// Continues a stop after a restart of vipd.
     pub(crate) fn restore_stop(&mut self, now: Instant) {
-        if self.config.is_database_server() {
-            self.history = History::stopped(now);
-            self.is_stop_saved = true;
-        }
+        self.history = History::stopped(now);
+        self.is_stop_saved = true;
     }
 
     /// In standby and under maintenance, the stop of a proxy lasts only as long as those do.

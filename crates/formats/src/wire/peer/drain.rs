@@ -171,7 +171,7 @@ pub enum Obstacle {
     Forbidden,
     /// Its test frames do not reach the holder.
     FramesLost,
-    /// Its own programs use the addresses.
+    /// Its own programs use the addresses, or its proxy is transparent.
     LocalClients,
     /// Its proxy or a check has failed.
     Unfit,

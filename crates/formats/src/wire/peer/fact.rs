@@ -22,7 +22,7 @@ pub enum Fact<'a> {
     CanServe { group: &'a str },
     /// The text is the name of its standing.
     Standing { group: &'a str },
-    /// Whether the cloud sends the group to it.
+    /// Whether the cloud sends the group to it. The text may be [`Fact::WOULD_HARM`].
     Attached { group: &'a str },
     /// Another machine answers for an address that it holds. It is sent, as failing, only while that lasts.
     Conflict { group: &'a str },
@@ -88,6 +88,9 @@ pub enum Fact<'a> {
 impl Fact<'_> {
     /// An operator has taken out some of those that are not up.
     pub const TAKEN_OUT: &'static str = "taken-out";
+
+    /// Its agent warns of what a takeover would do.
+    pub const WOULD_HARM: &'static str = "would-harm";
 
     /// See [`Fact::AnyFault`].
     pub const NO_FAULT: &'static str = "none";

@@ -1,16 +1,19 @@
 //! Finds the programs and containers of this host that are clients of virtual addresses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use netlink_packet_core::NLM_F_DUMP;
 use vipd_data::event::drain::LocalUse;
 
 use crate::net::{conntrack, containers, local};
 use crate::system::clock;
 
-use super::{ESTABLISHED, Side, SockDiag, SocketId, TIME_WAIT};
+use super::{
+    BY_FAMILY, ESTABLISHED, ID, Side, SockDiag, SocketId, TIME_WAIT, listeners, request_head,
+};
 
 /// Counts the connections from this host to each of `addresses`.
 ///
@@ -61,4 +64,34 @@ pub fn local_use(addresses: &[IpAddr], limit: Duration) -> io::Result<BTreeMap<I
         });
     }
     Ok(all)
+}
+
+/// Whether a program of this host connects with the address of another machine, as a transparent proxy does
+/// with those of its clients.
+///
+/// # Errors
+/// The kernel refuses.
+pub fn has_transparent_proxy(limit: Duration) -> io::Result<bool> {
+    let own: BTreeSet<_> = local::addresses().into_iter().collect();
+    let listening: BTreeSet<_> = listeners(limit)?.iter().map(|(at, _)| at.port()).collect();
+
+    // An accepted connection, or one of this host with itself, may be left from an address that has moved.
+    let is_disguised = |socket: SocketId| {
+        let (source, is_accepted) =
+            (socket.local().ip(), listening.contains(&socket.local().port()));
+        !(is_accepted
+            || source.is_loopback()
+            || own.contains(&source)
+            || source == socket.remote().ip())
+    };
+
+    let (mut sock_diag, until) = (SockDiag::open(limit)?, clock::now() + limit);
+    let mut is_found = false;
+    for family in [libc::AF_INET, libc::AF_INET6] {
+        let request = request_head(family, 1 << ESTABLISHED | 1 << TIME_WAIT, &[0; ID]);
+        sock_diag.exchange((BY_FAMILY, NLM_F_DUMP, &request), until, |_, message| {
+            is_found |= SocketId::read(message).is_some_and(is_disguised);
+        })?;
+    }
+    Ok(is_found)
 }

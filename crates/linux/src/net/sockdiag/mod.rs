@@ -23,7 +23,7 @@ use super::netlink::attributes::{Bytes, u32_value};
 use super::netlink::socket::{End, Limit, NetlinkSocket, Request};
 
 pub use closing::{Ended, end_connections};
-pub use local_clients::local_use;
+pub use local_clients::{has_transparent_proxy, local_use};
 
 /// For up to this many addresses the kernel gets one request each; for more, one request for all
 /// sockets.

@@ -66,6 +66,7 @@ pub(super) struct Snapshot {
     pub(super) is_frozen: bool,
     pub(super) restarts_after_success: bool,
     pub(super) result: String,
+    pub(super) has_refused_reload: bool,
     pub(super) invocation: Vec<u8>,
     /// How often systemd has restarted the unit by itself since its last start by request.
     pub(super) restarts: u32,
@@ -99,6 +100,7 @@ impl Snapshot {
             is_frozen: text(all, "FreezerState").starts_with("frozen"),
             restarts_after_success: matches!(&*text(all, "Restart"), "always" | "on-success"),
             result: text(all, "Result"),
+            has_refused_reload: text(all, "ReloadResult") == "exit-code",
             invocation: list(all, "InvocationID"),
             restarts: count("NRestarts"),
             busy: job(all).is_some(),
@@ -243,7 +245,7 @@ impl Snapshot {
         Some(self.parts.iter().filter(|part| part.ends_with(".service")).cloned().collect())
     }
 
-    /// Finds settings with which systemd itself would start a unit that vipd should control.
+    /// Finds what would make the unit start against vipd's will, or keep it from starting.
     pub(super) fn findings(&self, active_only: bool) -> Vec<ProxyNotice> {
         let mut found = Vec::new();
         if active_only && matches!(&*self.file, "enabled" | "enabled-runtime") {
@@ -251,6 +253,9 @@ impl Snapshot {
         }
         if active_only && !self.triggered_by.is_empty() {
             found.push(ProxyNotice::TriggeredBy(self.triggered_by.join(" ").into()));
+        }
+        if self.has_refused_reload && self.running().is_some() {
+            found.push(ProxyNotice::ReloadFailed);
         }
         found
     }
