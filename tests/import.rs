@@ -5,6 +5,7 @@
 
 mod files;
 mod keepalived;
+mod newer;
 mod pacemaker;
 mod scripts;
 mod users;

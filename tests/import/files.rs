@@ -55,6 +55,25 @@ fn a_file_that_cannot_be_understood_gives_its_place_and_writes_nothing() {
     assert!(large.status == 1 && large.errors.contains("4 MiB"), "{}", large.errors);
 }
 
+#[test]
+fn a_damaged_cib_is_named_before_the_hosts_that_it_should_have() {
+    let cib = include_str!("pacemaker/clones.xml");
+    let utf16 = format!("\u{feff}{cib}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let rows: [(Vec<u8>, &str); 3] = [
+        (Vec::new(), "this file is empty"),
+        (utf16, "UTF-16"),
+        (format!("lb1:~$ sudo cibadmin --query\n{cib}").into(), "such as a prompt"),
+    ];
+    for (file, part) in rows {
+        Imported::run(&[("cib.xml", &file)], &["cib.xml", "--address=lb1=192.0.2.1"])
+            .assert_refused(part);
+    }
+
+    let arguments = [&PAIR[..], &["--address=lb3=192.0.2.3"]].concat();
+    let made = Imported::run(&[("k.conf", instance("").as_bytes())], &arguments);
+    assert!(made.errors.contains("lb3 is not among the hosts"), "{}", made.errors);
+}
+
 impl Imported {
     fn pair_or_cib(file: &[u8]) -> Self {
         if file.starts_with(b"<") {

@@ -338,7 +338,7 @@ fn a_block_that_keepalived_skips_is_skipped() {
     let made =
         Imported::pair("vrrp_sync_groups S {\ngroup {\nA\n}\n}\n".to_owned() + &instance(""));
     made.working();
-    made.assert_said("warning", "vrrp_sync_groups: keepalived 2.2.7 has no such block");
+    made.assert_said("warning", "vrrp_sync_groups: keepalived has no such block here and skips it");
     let last = instance("").replace("}\n}\n", "}\ntrack_scripts {\nc\n}\n}\n");
     Imported::pair(last).working();
     // Its closing brace would end the instance before the address.

@@ -173,6 +173,24 @@ fn the_copy_of_a_script_with_a_weight_fails_only_where_it_stopped_keepalived() {
 }
 
 #[test]
+fn a_script_with_a_weight_that_stops_keepalived_leaves_the_address_with_one_host() {
+    const SCRIPT: &[u8] = b"#!/bin/sh\ncurl -sf http://127.0.0.1/ || systemctl stop keepalived\n";
+    for (lines, effect) in [("weight 2", Effect::Disqualify), ("", Effect::Require)] {
+        let made = with_probe(lines, SCRIPT);
+        assert_eq!(made.config().checks[0].effect, effect);
+        assert_eq!(made.said("note").contains("one still serves"), effect == Effect::Disqualify);
+    }
+
+    // A keepalived that does not preempt would never replace a holder that only gives way.
+    for (more, effect) in [("nopreempt", Effect::Require), ("", Effect::Disqualify)] {
+        let text = with_script("script /etc/keepalived/probe\nweight 2", more);
+        let arguments = [&PAIR[..], &["--keep", "lb2"]].concat();
+        let made = Imported::run(&[("k.conf", text.as_bytes()), ("probe", SCRIPT)], &arguments);
+        assert_eq!(made.config().checks[0].effect, effect, "{more}");
+    }
+}
+
+#[test]
 fn a_director_gives_up_the_address_when_its_keepalived_stops() {
     let lvs = "global_defs {\nlvs_sync_daemon eth0 A\n}\nvirtual_server 192.0.2.100 3306 {\n\
                real_server 127.0.0.1 3306 {\nnotify_down /opt/give-up\n}\n}\n";

@@ -1,6 +1,8 @@
 //! Scripts that name no user. The expected results are those of keepalived 2.2.7.
 
 use vipd_data::finding::Verdict;
+use vipd_formats::config::{self, Effect};
+use vipd_formats::types::Priority;
 use vipd_import::{Import, Machine, Request, Source};
 
 use super::{Imported, instance};
@@ -8,7 +10,7 @@ use super::{Imported, instance};
 const SECURE: &str = "enable_script_security";
 const FIFO: &str = "vrrp_notify_fifo /run/states\nvrrp_notify_fifo_script /bin/cat";
 
-/// A machine without `keepalived_script` that sees this about the account on the hosts.
+/// A machine without `keepalived_script` that sees this about the account on lb1, and nothing of other hosts.
 struct Sees(Option<bool>);
 
 impl Machine for Sees {
@@ -24,8 +26,8 @@ impl Machine for Sees {
         name == "root"
     }
 
-    fn has_user_on(&self, _: &str, _: &str) -> Option<bool> {
-        self.0
+    fn has_user_on(&self, host: &str, _: &str) -> Option<bool> {
+        self.0.filter(|_| host == "lb1")
     }
 }
 
@@ -98,4 +100,41 @@ fn scripts_of_a_host_whose_users_cannot_be_seen_are_kept_and_reported() {
     made.assert_said("note", "notify_master: it now runs as root on lb2");
 
     assert!(!Imported::pair(file("", "")).said("note").contains(SECURE));
+}
+
+#[test]
+fn the_weight_of_a_script_that_may_never_have_run_changes_no_preference() {
+    for (seen, user, expected) in [
+        (Some(false), "", [101, 100]),
+        (Some(false), "user root", [103, 102]),
+        (Some(true), "", [103, 102]),
+        (None, "", [103, 102]),
+    ] {
+        let text = format!(
+            "global_defs {{\n{SECURE}\n}}\nvrrp_script c {{\nscript /bin/true\nweight 2\n{user}\n}}\n{}",
+            instance("@lb1 priority 101\n@lb2 priority 100\ntrack_script {\nc\n}")
+        );
+        let source = |host: &str| Source {
+            host: host.into(),
+            name: "k.conf".into(),
+            bytes: text.clone().into(),
+        };
+        let request = Request {
+            sources: vec![source("lb1"), source("lb2")],
+            addresses: [
+                ("lb1".into(), [192, 0, 2, 1].into()),
+                ("lb2".into(), [192, 0, 2, 2].into()),
+            ]
+            .into(),
+            dir: "/etc/vipd".into(),
+            ..Request::default()
+        };
+        let made = vipd_import::import(&request, &Sees(seen)).unwrap();
+        let (config, _) = config::parse(&made.toml).unwrap();
+
+        assert_eq!(config.groups[0].priorities, expected.map(Priority), "{seen:?}, {user}");
+        assert_eq!(config.on_node(1).checks[0].effect, Effect::Score(2));
+        let is_named = count_said(&made, Verdict::Note, "not added to the priority of lb2") == 1;
+        assert_eq!(is_named, expected == [101, 100]);
+    }
 }

@@ -12,6 +12,9 @@ use super::scripts::{Found, Scripts, Use};
 use super::tracking::{Probe, Tracked};
 use super::weights::{self, Effect, Scored};
 
+/// The longest time of a check, in milliseconds.
+const HOUR: u64 = 3_600_000;
+
 /// Where a check or a hook was used: the nodes of each group.
 #[derive(Debug, Default)]
 pub(super) struct Uses<'a> {
@@ -81,7 +84,8 @@ pub(super) fn add(
                     }
                     Tracked::Interface(_) => Found::Nothing,
                 };
-                let Some(effect) = weights::effect(group, member, track, &found, notes) else {
+                let Some(effect) = weights::effect((hosts, group), member, track, &found, notes)
+                else {
                     continue;
                 };
                 if let Found::Stops(command) = found {
@@ -115,15 +119,15 @@ fn table(
         Tracked::Interface(interface) => table.set("interface", interface.as_str()),
         Tracked::Script(command) => command.put_into(&mut table, machine),
     }
-    let seconds = |seconds: u32| time(u64::from(seconds.min(3600)) * 1000);
+    let bounded = |ms: u64| time(ms.min(HOUR));
     if table.get("interface").is_none() {
-        table.set("interval", seconds(probe.interval));
-        table.set_some("fast-interval", (probe.fall > 1).then(|| seconds(probe.interval)));
-        table.set("timeout", seconds(probe.timeout.unwrap_or(probe.interval)));
+        table.set("interval", bounded(probe.interval));
+        table.set_some("fast-interval", (probe.fall > 1).then(|| bounded(probe.interval)));
+        table.set("timeout", bounded(probe.limit()));
         table.set("rise", probe.rise.min(100));
         table.set("fall", probe.fall.min(100));
     }
-    if probe.rise.max(probe.fall) > 100 || probe.interval.max(probe.timeout.unwrap_or(0)) > 3600 {
+    if probe.rise.max(probe.fall) > 100 || probe.interval.max(probe.limit()) > HOUR {
         notes.changed(
             at,
             format!("{name}: vipd counts at most 100 runs, and waits at most an hour"),

@@ -154,7 +154,7 @@ impl Instance {
             "use_vmac" => {
                 let (macs, names): (Vec<_>, Vec<_>) =
                     setting.words[1..].iter().partition(|word| word.contains(':'));
-                self.vmac = Some(names.first().map(|&name| name.clone()).unwrap_or_default());
+                self.vmac = Some(vmac_name(&names).to_owned());
                 if let Some(mac) = macs.first() {
                     let text = "vipd uses the MAC address of RFC 9568 instead, and announces it";
                     context.notes.changed(&setting.at, format!("use_vmac {mac}: {text}"));
@@ -221,5 +221,16 @@ impl Instance {
             }
             self.places.insert(setting.key().to_owned(), setting.at.clone());
         }
+    }
+}
+
+/// The name of the interface among the words of `use_vmac`, which is empty if it has none.
+fn vmac_name<'a>(words: &[&'a String]) -> &'a str {
+    match words {
+        [first, name, ..] if *first == "name" => name,
+        [first, _, rest @ ..] if *first == "group" => vmac_name(rest),
+        [first, rest @ ..] if *first == "netlink_notify_msg" => vmac_name(rest),
+        [name, ..] => name,
+        [] => "",
     }
 }

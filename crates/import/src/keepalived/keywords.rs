@@ -1,4 +1,4 @@
-//! The keywords that are not converted, each with the reason.
+//! The keywords of keepalived up to 2.4 that are not converted, each with the reason.
 
 use crate::notes::Notes;
 
@@ -18,13 +18,16 @@ const NOT_NEEDED: &str = "accept check_unicast_src child_wait_time config_save_d
     vmac_xmit_base vrrp_check_unicast_src vrrp_cpu_affinity vrrp_gna_interval \
     vrrp_higher_prio_send_advert vrrp_ipsets vrrp_iptables vrrp_lower_prio_no_advert vrrp_min_garp \
     vrrp_no_swap vrrp_priority vrrp_process_name vrrp_rt_priority vrrp_skip_check_adv_addr \
-    vrrp_vmac_garp_intvl no_checker_emails rs_init_notifies smtp_alert_checker";
+    vrrp_vmac_garp_intvl no_checker_emails rs_init_notifies smtp_alert_checker \
+    dbus_no_interface_name json_file_location json_version no_virtual_ipaddress owner_ignore_adverts \
+    snmp_rs_stats_update_interval snmp_vs_stats_update_interval state_file_location \
+    stats_file_location timer_expired_backup vrrp_owner_ignore_adverts";
 /// The same for all keywords that begin with one of these. LVS stays with keepalived.
 const NOT_NEEDED_PREFIXES: &str = "bfd_cpu bfd_no bfd_pr bfd_r checker_ garp_ lvs_ nftables process_ \
     reload_ vrrp_garp_ vrrp_netlink vrrp_rlimit_ vrrp_rx_bufs_";
 
 /// Keywords with what vipd does instead.
-const CHANGED: [(&str, &str); 6] = [
+const CHANGED: [(&str, &str); 7] = [
     (
         "down_timer_adverts vrrp_down_timer_adverts",
         "vipd takes over after three missing adverts, and its lease lasts as long as those",
@@ -44,10 +47,19 @@ const CHANGED: [(&str, &str); 6] = [
         "vipd calls notify scripts only when the state changes",
     ),
     ("vrf", "vipd uses the VRF of the interface"),
+    (
+        "vrrp_delay_after_boot",
+        "vipd does not wait for this time. Give each group a `start-delay` instead",
+    ),
 ];
 
 /// Keywords with what to use instead.
-const LEFT_OUT: [(&str, &str); 8] = [
+const LEFT_OUT: [(&str, &str); 9] = [
+    (
+        "auth_hmac",
+        "vipd does not sign its adverts, so keepalived would drop them, and both would serve the \
+         address. First remove this block on all hosts, and import again",
+    ),
     (
         "static_ipaddress static_routes static_rules",
         "vipd manages only what moves. Put this into the network configuration of the host",
@@ -98,10 +110,10 @@ pub(super) fn report(statement: &Statement, notes: &mut Notes) {
                     settings of other blocks. Correct or remove it, and import again";
         notes.left_out(at, format!("{key}: {text}"));
     } else if statement.has_block {
-        let text = "keepalived 2.2.7 has no such block here and skips it. So does vipd";
+        let text = "keepalived has no such block here and skips it. So does vipd";
         notes.mistake(at, format!("{key}: {text}"));
     } else {
-        let text = "keepalived 2.2.7 has no such keyword here and ignores the line. So does vipd";
+        let text = "keepalived has no such keyword here and ignores the line. So does vipd";
         notes.mistake(at, format!("{key}: {text}"));
     }
 }

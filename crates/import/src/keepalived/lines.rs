@@ -32,7 +32,8 @@ pub(super) fn read(
 ) -> Result<Vec<(Place, String)>, Refusal> {
     // keepalived goes by the host name up to the first dot.
     let id = source.host.split('.').next().unwrap_or_default();
-    let variables = [("_INSTANCE", id), ("_PWD", HOME)].map(|(n, v)| (n.into(), v.into())).into();
+    let variables = [("_INSTANCE", id), ("_PWD", HOME), ("_HASH", "#"), ("_BANG", "!")];
+    let variables = variables.map(|(name, value)| (name.into(), value.into())).into();
     let mut reader = Reader {
         source,
         id,
@@ -175,6 +176,7 @@ impl Reader<'_> {
         if replaced != line {
             return replaced.lines().try_for_each(|line| self.read_line(at, line, depth + 1));
         }
+        check_variables(line).or_else(|why| refuse(at, why))?;
         let (key, path) = line.split_once([' ', '\t']).unwrap_or_default();
         // A further letter says which errors keepalived accepts.
         if key
@@ -297,6 +299,26 @@ fn without_comment(line: &str) -> (String, bool) {
         }
     };
     (line[..end].trim_matches([' ', '\t', '\r']).to_owned(), was_protected)
+}
+
+/// Refuses the variables that are left in a line. They are not shown: the line may have a password.
+fn check_variables(line: &str) -> Result<(), &'static str> {
+    let mut names = line.split('$').skip(1).filter_map(|rest| rest.split(|c| !is_word(c)).next());
+    if line.contains("${_") || names.any(|name| name == "_RANDOM") {
+        return Err(
+            "this line has a `${_…}` whose value only the running keepalived knows, such as `${_ENV …}` \
+             or `${_RANDOM}`. Write the value itself",
+        );
+    }
+
+    // Within quotes, keepalived passes it on as it is, usually to a shell.
+    if line.split('"').step_by(2).any(|unquoted| unquoted.contains("${")) {
+        return Err(
+            "this line has a `${…}` that no line before it defines. Write the value itself. If the \
+             file is a template, name the one that keepalived reads",
+        );
+    }
+    Ok(())
 }
 
 /// Refuses characters with which keepalived does not understand a line as people read it.

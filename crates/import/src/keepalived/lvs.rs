@@ -138,11 +138,20 @@ fn write(out: &mut String, statement: &Statement, host: &Host, depth: usize) {
     let text = if key == "lvs_sync_daemon" {
         sync_daemon(statement, host)
     } else {
-        statement.text.clone()
+        without_comment_signs(&statement.text)
     };
     let _ = writeln!(out, "{indent}{text}{}", if statement.has_block { " {" } else { "" });
     if statement.has_block {
         statement.block.iter().for_each(|inner| write(out, inner, host, depth + 1));
         let _ = writeln!(out, "{indent}}}");
     }
+}
+
+/// Outside of quotes, these signs came from keepalived's variables, and would now begin a comment.
+fn without_comment_signs(text: &str) -> String {
+    let mut parts: Vec<_> = text.split('"').map(str::to_owned).collect();
+    for unquoted in parts.iter_mut().step_by(2) {
+        *unquoted = unquoted.replace('#', "${_HASH}").replace('!', "${_BANG}");
+    }
+    parts.join("\"")
 }

@@ -57,6 +57,9 @@ pub(super) fn plan(
                     host, or for Pacemaker the file that `cibadmin --query >cib.xml` writes";
         return Err(notes.fail(&hosts[0].file, text));
     }
+    // Only now, because the names of a damaged CIB are those of its nodes, and not that of the file.
+    request.check_names(&names)?;
+    weights::without_doubtful_bonus(&mut hosts, notes);
     find_addresses(&mut hosts, request)?;
     let comment = format!("Converted from keepalived's files of {}.", names.join(", "));
     let mut plan =
@@ -96,7 +99,6 @@ pub(super) fn plan(
 }
 
 fn check_usage(request: &Request, names: &[&str]) -> Result<(), ImportError> {
-    request.check_names(names)?;
     let mistake = if names.len() > MAX_HOSTS {
         "a cluster of vipd has at most 16 nodes"
     } else if BTreeSet::from_iter(names).len() < names.len() {
@@ -126,7 +128,16 @@ fn read(
     };
     let at = Place { file: source.name.as_str().into(), ..Place::default() };
     if text.trim().is_empty() {
-        let text = format!("this file is empty. Copy the keepalived.conf of {} again", source.host);
+        let text = format!(
+            "this file is empty. Copy the keepalived.conf of {} again, or for Pacemaker repeat `cibadmin \
+             --query >cib.xml` as root",
+            source.host
+        );
+        return Err(notes.fail(&at, text));
+    }
+    if text.lines().any(|line| line.starts_with("<cib ") || line.starts_with("<cib>")) {
+        let text =
+            "this CIB begins with other text, such as a prompt. Delete all that is before `<cib`";
         return Err(notes.fail(&at, text));
     }
     if text.lines().any(is_pacemaker) && !text.contains("vrrp_instance") {

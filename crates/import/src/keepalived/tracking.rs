@@ -5,15 +5,20 @@ use crate::notes::Place;
 use super::command::{Command, report_group};
 use super::host::Context;
 use super::keywords;
-use super::syntax::{Statement, command_words, number};
+use super::syntax::{Statement, command_words, milliseconds, number};
+
+/// In milliseconds, like the next one.
+const SECOND: u64 = 1000;
+/// vipd runs no check more often.
+const SHORTEST_INTERVAL: u64 = 100;
 
 /// What is tracked, and how.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Probe {
     pub(super) what: Tracked,
-    /// In seconds.
-    pub(super) interval: u32,
-    pub(super) timeout: Option<u32>,
+    /// In milliseconds.
+    pub(super) interval: u64,
+    pub(super) timeout: Option<u64>,
     pub(super) rise: u32,
     pub(super) fall: u32,
 }
@@ -32,6 +37,8 @@ pub(super) struct Tracker {
     pub(super) weight: i32,
     /// Whether a failure counts as success.
     pub(super) reverse: bool,
+    /// Whether it is a script that names no user.
+    pub(super) has_default_user: bool,
 }
 
 /// An entry of `track_script`, `track_process` or `track_interface`.
@@ -76,8 +83,8 @@ impl Track {
 
 impl Tracker {
     fn new(at: &Place, what: Tracked) -> Self {
-        let probe = Probe { what, interval: 1, timeout: None, rise: 1, fall: 1 };
-        Self { at: at.clone(), probe, weight: 0, reverse: false }
+        let probe = Probe { what, interval: SECOND, timeout: None, rise: 1, fall: 1 };
+        Self { at: at.clone(), probe, weight: 0, reverse: false, has_default_user: false }
     }
 
     fn read_weight(&mut self, line: &Statement) {
@@ -92,15 +99,19 @@ impl Tracker {
 pub(super) fn define(block: &Statement, context: &mut Context<'_>) {
     let is_script = block.key() == "vrrp_script";
     let command = if is_script { script(block, context) } else { process(block, context) };
-    let mut tracker = command.map(|command| Tracker::new(&block.at, Tracked::Script(command)));
+    let has_default_user = is_script && block.block.iter().all(|setting| setting.key() != "user");
+    let mut tracker = command.map(|command| Tracker {
+        has_default_user,
+        ..Tracker::new(&block.at, Tracked::Script(command))
+    });
     for setting in &block.block {
         let Some(tracker) = &mut tracker else { break };
         let value = number(setting.word(1)).and_then(|n| u32::try_from(n).ok()).map(|n| n.max(1));
         let probe = &mut tracker.probe;
         match (setting.key(), is_script) {
             ("script" | "user", true) | ("process" | "full_command", false) => {}
-            ("interval", true) => probe.interval = context.valid(setting, value).unwrap_or(1),
-            ("timeout", true) => probe.timeout = context.valid(setting, value),
+            ("interval", true) => probe.interval = script_time(setting, context).unwrap_or(SECOND),
+            ("timeout", true) => probe.timeout = script_time(setting, context),
             ("rise", true) => probe.rise = context.valid(setting, value).unwrap_or(1),
             ("fall", true) => probe.fall = context.valid(setting, value).unwrap_or(1),
             ("delay" | "terminate_delay", false) => probe.fall = value.unwrap_or(0) + 1,
@@ -119,6 +130,30 @@ pub(super) fn define(block: &Statement, context: &mut Context<'_>) {
         context.converted(setting);
     }
     context.trackers.entry((block.key().to_owned(), block.word(1).to_owned())).or_insert(tracker);
+}
+
+/// The `interval` or `timeout` of a script, in milliseconds.
+fn script_time(setting: &Statement, context: &mut Context<'_>) -> Option<u64> {
+    let word = setting.word(1);
+    if let Some(time) = milliseconds(word).filter(|time| !time.is_multiple_of(SECOND)) {
+        let text = format!(
+            "{} {word}: keepalived before 2.3.2 ignores the fraction. vipd uses it, but runs a script \
+             at most ten times a second, and gives it at least a second",
+            setting.key()
+        );
+        context.notes.changed(&setting.at, text);
+        return Some(time.max(SHORTEST_INTERVAL));
+    }
+
+    let seconds = number(word).and_then(|seconds| u64::try_from(seconds).ok());
+    context.valid(setting, seconds).map(|seconds| seconds.max(1) * SECOND)
+}
+
+impl Probe {
+    /// The time limit of a run. No version of keepalived is more patient than this.
+    pub(super) fn limit(&self) -> u64 {
+        self.timeout.unwrap_or(self.interval).max(SECOND)
+    }
 }
 
 fn setting<'a>(

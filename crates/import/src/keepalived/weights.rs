@@ -15,6 +15,7 @@ use super::instance::Instance;
 use super::merge::Group;
 use super::scripts::Found;
 use super::tracking::Track;
+use super::users::DefaultUser;
 
 /// Of each host, all combinations of so many checks are compared.
 const MAX_COMPARED: usize = 4;
@@ -28,7 +29,7 @@ pub(super) enum Effect {
 
 /// What a failure does with vipd; `None` if the check is left out.
 pub(super) fn effect(
-    group: &Group<'_>,
+    (hosts, group): (&[Host], &Group<'_>),
     member: &Instance,
     track: &Track,
     found: &Found,
@@ -42,9 +43,8 @@ pub(super) fn effect(
     };
     match found {
         Found::Useless => return None,
-        // A host whose keepalived had stopped did not serve, whatever the weight was.
-        Found::Stops(_) | Found::Controls => return Some(Effect::Require),
-        Found::Nothing if weight == 0 => return Some(Effect::Require),
+        _ if weight == 0 => return Some(Effect::Require),
+        Found::Stops(_) | Found::Controls => return Some(of_stopping(hosts, group, track, notes)),
         Found::Nothing => {}
     }
     let Some(why) = why_ineffective(group, member, weight) else {
@@ -58,6 +58,51 @@ pub(super) fn effect(
     );
     notes.mistake(&track.at, text);
     Some(Effect::Disqualify)
+}
+
+/// The effect of a script that has a weight and stops keepalived. When it timed out, it was killed before it
+/// could stop anything, so a slow application never took the address from all hosts.
+fn of_stopping(hosts: &[Host], group: &Group<'_>, track: &Track, notes: &mut Notes) -> Effect {
+    // A keepalived with `nopreempt` waits until the holder leaves, and serves while the script is slow.
+    let waits = |(host, member): (&Host, &Option<&Instance>)| {
+        !host.is_node && member.is_some_and(|member| member.nopreempt)
+    };
+    if hosts.iter().zip(&group.members).any(waits) {
+        return Effect::Require;
+    }
+
+    let text = format!(
+        "{}: a host on which it fails or times out gives way to one on which it passes. If it fails on \
+         all hosts, one still serves, whereas keepalived had stopped everywhere. If such a host must not \
+         serve, as the replica of a database, give the check `effect = \"require\"`",
+        track.id.1
+    );
+    notes.changed(&track.at, text);
+    Effect::Disqualify
+}
+
+/// If keepalived ignores a script on one host for lack of its user, it probably does on a host whose users
+/// cannot be seen. So its weight must not make that host the preferred one.
+pub(super) fn without_doubtful_bonus(hosts: &mut [Host], notes: &mut Notes) {
+    if !hosts.iter().any(|host| matches!(host.user, DefaultUser::Missing { .. })) {
+        return;
+    }
+
+    for host in hosts.iter_mut().filter(|host| matches!(host.user, DefaultUser::Unseen { .. })) {
+        for track in host.instances.iter_mut().flat_map(|instance| &mut instance.watched.tracks) {
+            let Some(tracker) = &mut track.tracker else { continue };
+            if tracker.has_default_user && tracker.weight > 0 {
+                // A failure costs the same, but success adds nothing.
+                tracker.weight = -tracker.weight;
+                let text = format!(
+                    "{}: its weight is not added to the priority of {}, because keepalived ignores the \
+                     script on another host, and probably there, too",
+                    track.id.1, host.name
+                );
+                notes.changed(&track.at, text);
+            }
+        }
+    }
 }
 
 /// Why the weights of an instance never moved the address from the best host to the next one.

@@ -2,6 +2,7 @@
 //! command and its scripts, so it only leads to advice, or to a refusal that `--force` overrides.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use vipd_formats::config::{Check, Config, Hook, HookKind, Probe};
 
@@ -13,6 +14,10 @@ const TRY_RESTART: &str = "try-restart";
 /// With these signals, they end nothing.
 const NO_SIGNAL: [&str; 2] = ["-0", "0"];
 const RELOADS: [&str; 4] = ["-hup", "-sighup", "-usr1", "-usr2"];
+/// Words that show a command which connects to a server, the last one as in `/dev/tcp`.
+const CLIENTS: [&str; 6] = ["curl", "wget", "nc", "ncat", "netcat", "tcp"];
+/// With these options, the program of a proxy starts no server.
+const ONLY_ASKS: [&str; 3] = ["-s", "-t", "-v"];
 /// The most scripts that are read for one command.
 const MOST_SCRIPTS: usize = 16;
 
@@ -66,7 +71,33 @@ impl Commands {
 
     /// Whether it starts or restarts the unit.
     pub fn starts(&self, unit: &str) -> bool {
-        self.has(&[&MANAGERS, &STARTS], unit)
+        self.has(&[&MANAGERS, &STARTS], unit) || self.starts_outside(unit)
+    }
+
+    /// Whether it runs the unit's program itself, which then is no process of the unit.
+    pub fn starts_outside(&self, unit: &str) -> bool {
+        let name = unit.trim_end_matches(".service");
+        // HAProxy only checks its file with this option.
+        let only_asks = |word: &str| ONLY_ASKS.contains(&word) || (word, name) == ("-c", "haproxy");
+        self.all.iter().any(|command| {
+            let mut all = command.split_whitespace();
+            let program = all.find(|word| !["then", "else", "do", "sudo"].contains(word));
+            let is_program = program.is_some_and(|program| {
+                program == name
+                    || program.ends_with(&format!("bin/{name}")) && !program.contains('=')
+            });
+            is_program && !all.any(only_asks)
+        })
+    }
+
+    /// Whether it restarts the unit, which closes its ports for a moment.
+    pub fn restarts(&self, unit: &str) -> bool {
+        self.has(&[&MANAGERS, &["restart", TRY_RESTART]], unit)
+    }
+
+    /// Whether it connects to this address. One of IPv6 is not found.
+    pub fn asks(&self, address: IpAddr) -> bool {
+        self.has(&[&CLIENTS], &address.to_string())
     }
 
     /// Whether it stops the unit, or kills its process.
@@ -104,6 +135,11 @@ impl Commands {
         self.scripts.first().map(String::as_str)
     }
 
+    /// All scripts that were read.
+    pub fn scripts(&self) -> &[String] {
+        &self.scripts
+    }
+
     /// Whether one command names the unit, and has a word of each list.
     fn has(&self, lists: &[&[&str]], unit: &str) -> bool {
         let names = [unit, unit.trim_end_matches(".service")];
@@ -117,7 +153,24 @@ impl Commands {
         let has_word = |text: &str| words(text).any(|word| wanted.contains(&word));
         let mut values = self.all.iter().filter_map(|other| Some(other.split_once('=')?.1));
         let is_argument = self.all.first().is_some_and(|first| has_word(first));
-        has_word(command) || (command.contains('$') && (is_argument || values.any(has_word)))
+        has_word(command)
+            || (is_argument && self.may_get_argument(command))
+            || (command.contains('$') && values.any(has_word))
+    }
+
+    /// Whether a command has a variable without a fixed value, other than in the name of its output.
+    fn may_get_argument(&self, command: &str) -> bool {
+        let is_fixed = |name: &str| {
+            let assignments = self.all.iter().filter_map(|other| other.trim().split_once('='));
+            let mut values = assignments.filter(|(known, _)| *known == name).peekable();
+            values.peek().is_some() && values.all(|(_, value)| !value.contains('$'))
+        };
+
+        let before_output = command.split('>').next().unwrap_or_default();
+        before_output
+            .split('$')
+            .skip(1)
+            .any(|rest| !is_fixed(words(rest).next().unwrap_or_default()))
     }
 }
 
@@ -192,6 +245,11 @@ mod tests {
             ),
             ("/own", "UNIT=nginx\n$SYSTEMCTL restart \"$UNIT\"", "starts"),
             ("/own start", "systemctl $1 nginx", "starts"),
+            ("/own stop", "VERB=$1\nsystemctl ${VERB} nginx >>$LOG", "stops"),
+            ("/own stop", "systemctl is-active nginx >>$LOG", "looks"),
+            ("/own stop", "LOG=/var/log/a\nsystemctl is-active nginx | tee -a $LOG", "looks"),
+            ("/own", "if ! pidof nginx; then /usr/sbin/nginx; fi", "starts looks"),
+            ("/own", "/usr/sbin/nginx -s reload; nginx -t; BIN=/usr/sbin/nginx", ""),
             ("/own", ". /further", "starts"),
         ] {
             assert_eq!(effects(command, script), expected, "{command}: {script}");
@@ -208,6 +266,19 @@ mod tests {
             "curl -s http://localhost/nginx/status",
         ] {
             assert_eq!(effects("/own", script), "", "{script}");
+        }
+    }
+
+    #[test]
+    fn only_a_connection_to_an_address_asks_it() {
+        for (script, expected) in [
+            ("ip a | grep -q 192.0.2.8 && curl -k https://192.0.2.8:6443/", true),
+            ("VIP=192.0.2.8\nnc -z $VIP 80", true),
+            ("ip a | grep -q 192.0.2.8 && curl http://127.0.0.1/", false),
+            ("curl http://192.0.2.85/", false),
+        ] {
+            let found = Commands::read(&["/own".to_owned()], |_| Some(script.to_owned()));
+            assert_eq!(found.asks([192, 0, 2, 8].into()), expected, "{script}");
         }
     }
 

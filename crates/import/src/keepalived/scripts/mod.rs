@@ -272,14 +272,17 @@ fn not_started(path: &str, flaw: &str, usage: Use) -> String {
 }
 
 fn stops_keepalived(name: &str, lines: &[usize], instead: &str, usage: Use) -> String {
-    let other_failures = if usage == Use::WeightedCheck {
-        ". If the script fails in another line, its weight no longer moves the address"
+    let (does, other_failures) = if usage == Use::WeightedCheck {
+        (
+            "gives way",
+            ". If the script fails in another line, its weight no longer moves the address",
+        )
     } else {
-        ""
+        ("gives up the address", "")
     };
     format!(
         "{name} stops keepalived in {}. vipd runs {instead}, which fails there instead, and the \
-         original stays as it is. The host now gives up the address when the check has failed or \
+         original stays as it is. The host now {does} when the check has failed or \
          timed out `fall` times, and takes part again as soon as it passes{other_failures}",
         name_lines(lines)
     )
