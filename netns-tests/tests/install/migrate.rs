@@ -1,6 +1,8 @@
 //! `vipctl migrate` with the package, on unfriendly hosts with keepalived, while a client watches.
 
 mod afterwards;
+mod hang;
+mod scripts;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;

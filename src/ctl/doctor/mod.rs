@@ -16,6 +16,7 @@ pub(super) mod proxy_files;
 mod queue_time;
 mod reach;
 mod routed;
+pub(super) mod scripts;
 pub(super) mod service;
 
 use std::fmt::Write as _;
@@ -245,6 +246,7 @@ pub(crate) async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report
         results.extend(nonlocal_bind::missing(config).await);
         results.extend(blind_pair(config, host.name));
         results.extend(drain::run_tests(config, host.status.is_some()).await);
+        results.extend(scripts::against_drains(config));
         results.extend(routed::run_tests(config, host.status).await);
     }
     if let Some(status) = host.status.filter(|_| host.member.is_some()) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use vipd_data::status::Status;
-use vipd_formats::config;
+use vipd_formats::config::{self, Config};
 use vipd_operations::rollout::file;
 use vipd_operations::rollout::report::FileState;
 
@@ -16,6 +16,13 @@ use crate::ctl::polling::poll_until;
 
 /// How long the hosts may take to agree, besides the term of the lease.
 const LIMIT: Duration = Duration::from_secs(30);
+
+/// The installed file, with its text.
+pub(super) fn installed() -> Result<(Config, String), Failure> {
+    super::plan::installed().ok_or_else(|| {
+        Failure::Other(format!("{CONFIG_FILE} is missing or has mistakes. Run `vipctl check`"))
+    })
+}
 
 /// Refuses an installed file that is not the one in force. The commands start from that file, so they
 /// would pass somebody's draft on to all hosts.

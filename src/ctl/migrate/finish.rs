@@ -7,11 +7,11 @@ use vipd_operations::rollout::report::FileState;
 
 use crate::api::client::Client;
 use crate::cli::tools::MigrateArgs;
-use crate::cli::{CONFIG_FILE, Common, exit};
+use crate::cli::{Common, exit};
 use crate::ctl::failure::Failure;
 
-use super::change::{apply, refuse_draft, wait_for};
-use super::{plan, rest, say};
+use super::change::{apply, installed, refuse_draft, wait_for};
+use super::{hang, plan, rest, say};
 
 const WITH_LEASE: &str =
     "The migration is complete: a host now serves only with the votes of a majority.\n";
@@ -23,9 +23,7 @@ pub(super) async fn finish(common: &Common, args: &MigrateArgs) -> Result<u8, Fa
     let client = Client::new(common.socket());
     client.status().await?;
     refuse_draft(&client).await?;
-    let (config, text) = plan::installed().ok_or_else(|| {
-        Failure::Other(format!("{CONFIG_FILE} is missing or has mistakes. Run `vipctl check`"))
-    })?;
+    let (config, text) = installed()?;
     check_hosts(&client, &config).await?;
 
     let has_majority = config.voters().count() >= 3 || config.needs_lease();
@@ -36,8 +34,11 @@ pub(super) async fn finish(common: &Common, args: &MigrateArgs) -> Result<u8, Fa
     if let Some(advice) = LeaseAdvice::of(&config) {
         if !config.needs_lease() {
             let status = allow_lease(common, args, &config, &text, advice).await?;
-            if args.dry_run || status != exit::OK {
+            if status != exit::OK {
                 return Ok(status);
+            }
+            if args.dry_run {
+                return hang::add_check(common, args).await.map(|()| exit::OK);
             }
         }
         if has_majority {
@@ -47,7 +48,8 @@ pub(super) async fn finish(common: &Common, args: &MigrateArgs) -> Result<u8, Fa
     }
 
     report_routers(common, &config);
-    say(common, &rest::advice(&config).await);
+    hang::add_check(common, args).await?;
+    say(common, &rest::advice(&installed()?.0).await);
     Ok(exit::OK)
 }
 

@@ -5,11 +5,13 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use vipd_import::shell::effects::Commands;
 use vipd_import::{Content, Purpose};
 use vipd_linux::process::root::list::OWN_FILE;
 use vipd_linux::state::durable;
 
 use crate::cli::CONFIG_FILE;
+use crate::ctl::doctor::scripts::read_script;
 use crate::ctl::failure::{Failure, cannot, cannot_write};
 use crate::ctl::keygen::give_to_daemon;
 use crate::ctl::node::{make_directory, set_aside, store_settings};
@@ -56,9 +58,19 @@ pub(super) fn install(plan: &Plan) -> Result<(), Failure> {
         }
     }
     allow_scripts(plan)?;
+    record_scripts(plan)?;
 
     set_aside_unless_same(CONFIG_FILE.as_ref(), import.toml.as_bytes())?;
     store_settings(CONFIG_FILE.as_ref(), &import.toml)
+}
+
+/// Lets `--undo` see whether a script has changed since. Only the record of this host gets them.
+fn record_scripts(plan: &Plan) -> Result<(), Failure> {
+    let mut record = plan.conversion.record.clone();
+    for path in Commands::of_file(&plan.local, read_script).iter().flat_map(Commands::scripts) {
+        record.add_script(plan.name(), path, read_script(path).unwrap_or_default());
+    }
+    record.store()
 }
 
 /// Adds the lines that root's list does not have yet.

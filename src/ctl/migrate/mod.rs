@@ -3,12 +3,13 @@
 //! All hosts get the same file, with plain VRRP, so that they work together with those that still run
 //! keepalived. `sources` converts the files, and `record` passes them on to the other hosts. `plan`
 //! shows the steps, `install` and `units` carry them out, and `ready` tests vipd. `finish` ends
-//! the migration, and `rest` says what is left to do. `undo` goes back, unless `obstacles` finds a reason
-//! against it. `outcome` judges both switches. The command keeps no state of its own, so it can be repeated at
-//! any step.
+//! the migration, `hang` adds a check for a hung proxy, and `rest` says what is left to do. `undo` goes back,
+//! unless `obstacles` finds a reason against it. `outcome` judges both switches. The command keeps no state of its
+//! own, so it can be repeated at any step.
 
 mod change;
 mod finish;
+mod hang;
 mod install;
 mod obstacles;
 mod outcome;
@@ -17,7 +18,6 @@ mod ports;
 mod ready;
 mod record;
 mod rest;
-mod scripts;
 mod sources;
 mod ties;
 mod undo;
@@ -229,9 +229,10 @@ async fn test_installed(
     let checked = program::run(&[&own.to_string_lossy(), "check", CONFIG_FILE], CHECK_LIMIT).await;
     checked.map_err(|printed| stop(format!("`vipctl check` has found errors:\n{printed}")))?;
     let mut before = Before::of(&plan.local).await;
+    let held: Vec<_> = plan.held_groups().collect();
     if args.force {
         before.baseline.ports.clear();
-    } else if let Some(why) = before.obstacle(plan, &verdicts::Verdicts::read().await) {
+    } else if let Some(why) = before.obstacle(&held, &verdicts::Verdicts::read().await) {
         return Err(stop(why));
     }
     for (check, why) in &before.failing {

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use vipd_formats::config::{Config, Group, Node, Run, Transport};
+use vipd_formats::config::{Config, Effect, Group, Node, Run, Transport};
 use vipd_import::shell::effects::Commands;
 
+use crate::ctl::doctor::scripts::read_script;
 use crate::ctl::doctor::service::Service;
 use crate::ctl::init::watch;
 use crate::ctl::peers::{Peers, Port};
 
 use super::record::Record;
-use super::scripts::read_script;
 use super::units::{State, Unit};
 
 const ALL_AT_ONCE: &str =
@@ -42,6 +42,53 @@ impl Files<'_> {
             );
         }
         found
+    }
+
+    /// The failures that would move nothing while this host runs keepalived, and others still run vipd.
+    pub(super) fn risks_beside_vipd(&self) -> Vec<String> {
+        let Self { converted, installed, host } = self;
+        let own = converted.on_host(host);
+
+        let mut found = Vec::new();
+        for was in &own.groups {
+            let Some(is) = installed.groups.iter().find(|is| is.name == was.name) else { continue };
+            let name = &was.name;
+            let has_weight =
+                own.checks_of(name).any(|check| matches!(check.effect, Effect::Score(_)));
+            let only_gives_way = is.proxy.is_some()
+                || installed.checks_of(name).any(|check| check.effect == Effect::Disqualify);
+
+            if was.preempt && !is.preempt && has_weight {
+                found.push(format!(
+                    "`preempt` was removed from {name}, so vipd may not replace a keepalived whose script \
+                     fails and only lowers its priority. Take the other hosts back soon, or put \
+                     `preempt = true` back with `vipctl edit` on one of them"
+                ));
+            } else if !was.preempt && only_gives_way {
+                found.push(format!(
+                    "if keepalived has `nopreempt` for {name}, it does not replace a vipd whose check or \
+                     proxy fails. Take the other hosts back soon"
+                ));
+            }
+        }
+        found
+    }
+
+    /// The groups that keepalived on this host takes from a healthy holder.
+    pub(super) fn preferred_groups(&self) -> Vec<&Group> {
+        let Some(me) = self.converted.find_node(self.host) else { return Vec::new() };
+        let is_preferred = |group: &&Group| {
+            let rivals = group.priorities.iter().filter(|other| **other >= group.priorities[me]);
+            group.preempt && rivals.count() == 1
+        };
+        self.converted.groups.iter().filter(is_preferred).collect()
+    }
+
+    /// The other hosts that run vipd, or may do so.
+    pub(super) async fn others_with_vipd(&self) -> Vec<String> {
+        let peers = Peers::ask(self.installed, self.host).await;
+        let others = [peers.with(Port::Open), peers.with(Port::Unreachable)].concat();
+        others.into_iter().map(str::to_owned).collect()
     }
 
     fn of_hosts(&self) -> Vec<String> {
@@ -140,10 +187,15 @@ impl Files<'_> {
             }
         }
 
+        let mut paths = scripts.iter().flat_map(Commands::scripts);
+        let are_as_recorded = paths.all(|path| read_script(path) == record.script(self.host, path));
         for (name, run) in units {
             // A test that cannot run has not failed.
             let Ok(unit) = Unit::read(&name).await else { continue };
-            found.extend(without_starter(&name, run, &unit, &scripts));
+            // A script that has been deleted is not among the paths.
+            let may_have_lost_start =
+                !are_as_recorded || original.iter().any(|script| script.starts(&name));
+            found.extend(without_starter(&name, run, &unit, &scripts, may_have_lost_start));
         }
         found
     }
@@ -156,8 +208,7 @@ impl Files<'_> {
         };
         let group = self.converted.groups.iter().find(differs)?;
 
-        let peers = Peers::ask(self.converted, self.host).await;
-        let others = [peers.with(Port::Open), peers.with(Port::Unreachable)].concat();
+        let others = self.others_with_vipd().await;
         (!others.is_empty()).then(|| {
             format!(
                 "keepalived would ignore the IPv6 adverts that vipd on {} sends for {}, so two hosts would \
@@ -171,13 +222,19 @@ impl Files<'_> {
 }
 
 /// Why a unit would not run when keepalived, with these scripts, makes this host the holder.
-fn without_starter(unit: &str, run: Run, state: &Unit, scripts: &[Commands]) -> Option<String> {
+fn without_starter(
+    unit: &str,
+    run: Run,
+    state: &Unit,
+    scripts: &[Commands],
+    may_have_lost_start: bool,
+) -> Option<String> {
     const PUT_BACK: &str = "Put the command that starts it back into keepalived's notify script";
     if scripts.iter().any(|script| script.starts(unit)) {
         return None;
     }
 
-    if scripts.iter().any(|script| script.stops(unit)) {
+    if may_have_lost_start && scripts.iter().any(|script| script.stops(unit)) {
         Some(format!(
             "keepalived's scripts stop {unit}, but none seems to start it, so clients would be refused. \
              {PUT_BACK}"
@@ -235,6 +292,44 @@ mod tests {
             let found = obstacles(converted, &installed);
             assert!(found.contains(expected) && found.lines().count() == 1, "{expected}: {found}");
         }
+    }
+
+    #[test]
+    fn only_a_failure_that_would_move_nothing_half_way_back_is_named() {
+        const PREEMPT: &str = "preempt = true\n";
+        const CHECK: &str = "[[check]]\nrun = ['/bin/true']\n";
+        let weighted = format!("{CHECK}effect = 'score'\nweight = 2\n");
+        let required = format!("{CHECK}effect = 'require'\n");
+
+        for (converted, installed, expected) in [
+            (format!("{PREEMPT}{weighted}"), String::new(), Some("`preempt` was removed from web")),
+            (format!("{PREEMPT}{weighted}"), PREEMPT.to_owned(), None),
+            (format!("{PREEMPT}{required}"), String::new(), None),
+            (CHECK.to_owned(), CHECK.to_owned(), Some("`nopreempt` for web")),
+            (required.clone(), required.clone(), None),
+        ] {
+            let parse = |more| vipd_formats::config::parse(&format!("{PAIR}{more}")).unwrap().0;
+            let files =
+                Files { converted: &parse(&converted), installed: &parse(&installed), host: "lb2" };
+            let found = files.risks_beside_vipd().concat();
+            assert!(
+                expected.map_or(found.is_empty(), |part| found.contains(part)),
+                "{converted}: {found}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_stop_without_a_start_is_an_obstacle_only_if_a_script_has_changed() {
+        let hook = "[[hook]]\nrun = ['/usr/bin/systemctl', 'stop', 'haproxy']\non = ['stop']\n";
+        let (config, _) = vipd_formats::config::parse(&format!("{PAIR}{hook}")).unwrap();
+        let (scripts, mut unit) = (Commands::of_file(&config, |_| None), Unit::default());
+        unit.state = State::Running;
+
+        let is_refused = |changed| {
+            without_starter("haproxy.service", Run::Always, &unit, &scripts, changed).is_some()
+        };
+        assert_eq!([true, false].map(is_refused), [true, false]);
     }
 
     #[test]

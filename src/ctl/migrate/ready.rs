@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use jiff::Timestamp;
 use vipd_data::status::{GroupStatus, Role, Status};
-use vipd_formats::config::{Check, Config, Effect};
+use vipd_formats::config::{Check, Config, Effect, Group, Probe};
 use vipd_linux::check::{ProbeError, Prober};
 use vipd_linux::net::local::is_here;
 
@@ -13,9 +13,8 @@ use crate::api::client::Client;
 use vipd_operations::verdict::Summary;
 
 use super::outcome::{Address, Baseline, Fault, start_delay, takeover_time};
-use super::plan::Plan;
 use super::units::{State, Unit, VIPD};
-use super::verdicts::Verdicts;
+use super::verdicts::{Logged, Verdicts};
 
 /// What has worked before the switch.
 #[derive(Debug, Default)]
@@ -52,31 +51,40 @@ impl Before {
         before
     }
 
-    /// A failing check that shows that vipd would not do what keepalived does now.
-    pub(super) fn obstacle(&self, plan: &Plan, of_keepalived: &Verdicts) -> Option<String> {
-        self.failing.iter().find_map(|(check, why)| {
-            let name = &check.name;
-            let forbids = matches!(check.effect, Effect::Require | Effect::Disqualify);
-            let has_check = |group: &str| plan.local.checks_of(group).any(|c| c.name == *name);
-            if let (ProbeError::Unknown(_), true) = (why, check.effect != Effect::Warn) {
+    /// A failing check that shows that vipd would not do what keepalived does now. This host serves `held`.
+    pub(super) fn obstacle(&self, held: &[&Group], of_keepalived: &Verdicts) -> Option<String> {
+        let mut counting = self.failing.iter().filter(|(check, _)| check.effect != Effect::Warn);
+        counting.find_map(|(check, why)| {
+            let (name, logged) = (&check.name, of_keepalived.failure(&check.name));
+            if matches!(why, ProbeError::Unknown(_)) {
                 return Some(format!("the check {name} cannot run: {why}"));
             }
-            if check.effect == Effect::Warn || of_keepalived.fails(name) {
-                return None;
+            if check.effect == Effect::Disqualify && logged == Some(Logged::TimedOut) {
+                return Some(format!(
+                    "the check {name} times out under keepalived, too. With vipd, this host would count as \
+                     unhealthy for as long as that lasts, and a real failure might move nothing: {why}\nGive \
+                     the script a longer `timeout` on all hosts. To do without that check, add --force"
+                ));
             }
 
-            let Some(held) = plan.held_groups().find(|group| forbids && has_check(&group.name)) else {
+            // keepalived cannot be serving with a failure that forbids it, whatever its log says.
+            let forbids = check.effect == Effect::Require
+                || (check.effect == Effect::Disqualify && logged.is_none());
+            if let Some(group) = held.iter().find(|group| forbids && check.is_about(&group.name)) {
                 return Some(format!(
+                    "keepalived serves {} on this host, but with vipd it would not, because the check \
+                     {name} fails: {why}",
+                    group.name
+                ));
+            }
+
+            (logged.is_none() && !is_of_process(check)).then(|| {
+                format!(
                     "the check {name} fails under vipd, and keepalived has not logged that it fails \
                      there, so a failover could go wrong: {why}\nIf that is intended, as on the replica \
                      of a database, add --force"
-                ));
-            };
-            Some(format!(
-                "keepalived serves {} on this host, but with vipd it would not, because the check \
-                 {name} fails: {why}",
-                held.name
-            ))
+                )
+            })
         })
     }
 
@@ -101,6 +109,11 @@ impl Before {
         let was_served = self.baseline.addresses.iter().any(|address| address.group == *name);
         (was_served && group.active.is_none()).then(|| format!("no host serves {name}"))
     }
+}
+
+/// Whether a check comes from `track_process`, and so sees what keepalived sees. A script has a user.
+fn is_of_process(check: &Check) -> bool {
+    matches!(&check.what, Probe::Run { argv, user: None, .. } if argv[0].ends_with("/pgrep"))
 }
 
 fn second_holder(summary: &Summary) -> Option<String> {
@@ -151,5 +164,57 @@ async fn judge_status(status: &Status, before: &Before) -> Result<Summary, Fault
     match before.baseline.unanswered().await {
         Some(ip) => Err(Fault::Unserved(format!("no host answers for {ip}"))),
         None => Ok(summary),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SCRIPT: &str = "run = ['/usr/bin/pgrep', 'a']\nuser = 'root'";
+    const PROCESS: &str = "run = ['/usr/bin/pgrep', '-x', 'a']";
+
+    /// What speaks against a host on which this check fails, if keepalived has logged this about it.
+    fn obstacle(check: &str, effect: &str, logged: &str, holds: bool) -> String {
+        let file = format!(
+            "cluster = {{ name = 'c' }}\n[[node]]\nname = 'a'\naddress = '192.0.2.1'\n\
+             [[group]]\nname = 'lb'\nvrid = 1\naddresses = ['192.0.2.9/24']\n\
+             [[check]]\nname = 'c'\n{check}\neffect = '{effect}'\n"
+        );
+        let (config, _) = vipd_formats::config::parse(&file).unwrap();
+        let failing = vec![(config.checks[0].clone(), ProbeError::Failed("no".into()))];
+
+        let held: Vec<_> = config.groups.iter().filter(|_| holds).collect();
+        let verdicts = Verdicts::of_log(&format!("VRRP_Script(c) {logged}"));
+        Before { failing, ..Before::default() }.obstacle(&held, &verdicts).unwrap_or_default()
+    }
+
+    #[test]
+    fn a_failure_that_would_cost_the_address_is_an_obstacle() {
+        for (check, effect, logged, holds, expected) in [
+            (SCRIPT, "require", "failed", true, "keepalived serves lb"),
+            (SCRIPT, "require", "timed_out", true, "keepalived serves lb"),
+            (PROCESS, "require", "", true, "keepalived serves lb"),
+            (SCRIPT, "disqualify", "succeeded", true, "keepalived serves lb"),
+            (SCRIPT, "disqualify", "timed_out", true, "a longer `timeout`"),
+            (SCRIPT, "disqualify", "timed_out", false, "a longer `timeout`"),
+            (SCRIPT, "require", "succeeded", false, "fails under vipd"),
+        ] {
+            let found = obstacle(check, effect, logged, holds);
+            assert!(found.contains(expected), "{effect}, {logged}, {holds}: {found}");
+        }
+    }
+
+    #[test]
+    fn a_failure_that_keepalived_shares_is_none() {
+        for (check, effect, logged, holds) in [
+            (SCRIPT, "require", "failed", false),
+            (SCRIPT, "require", "timed_out", false),
+            (SCRIPT, "disqualify", "failed", true),
+            (PROCESS, "require", "", false),
+            (PROCESS, "disqualify", "", false),
+        ] {
+            assert_eq!(obstacle(check, effect, logged, holds), "", "{effect}, {logged}, {holds}");
+        }
     }
 }

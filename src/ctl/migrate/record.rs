@@ -7,6 +7,8 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use vipd_formats::config;
+use vipd_formats::wire::text::BYTE_ORDER_MARK;
 use vipd_linux::state::durable;
 use vipd_linux::system::file;
 use vipd_linux::system::trust::{self, Distrust};
@@ -99,8 +101,15 @@ impl Record {
 
     /// A script of a host, as the migration has read it.
     pub(super) fn script(&self, host: &str, path: &str) -> Option<String> {
+        let host = self.hosts.keys().find(|known| config::same_host(known, host))?;
         let bytes = self.answers.files.get(&format!("{host}:{path}"))?.as_ref().ok()?;
-        Some(String::from_utf8_lossy(bytes).into_owned())
+        let text = String::from_utf8_lossy(bytes);
+        Some(text.trim_start_matches(BYTE_ORDER_MARK).to_owned())
+    }
+
+    /// Adds a script that the import has not read, such as one that another script calls.
+    pub(super) fn add_script(&mut self, host: &str, path: &str, text: String) {
+        self.answers.files.entry(format!("{host}:{path}")).or_insert(Ok(text.into_bytes()));
     }
 
     pub(super) fn bytes(&self) -> Vec<u8> {

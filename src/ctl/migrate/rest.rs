@@ -6,16 +6,19 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use vipd_formats::config::{Check, Config, Group, Hook, On, Probe, Product, Proxy, ProxyKind, Run};
+use vipd_formats::config::{
+    Check, Config, Effect, Group, Hook, On, Probe, Product, Proxy, ProxyKind, Run,
+};
 use vipd_import::shell::effects::Commands;
 
 use crate::ctl::doctor::new_checks::NewChecks;
 use crate::ctl::doctor::proposals::propose;
+use crate::ctl::doctor::scripts::{against_drain, read_script};
 use crate::ctl::doctor::service::Service;
 use crate::ctl::init::GRACEFUL;
 use crate::ctl::init::watch::{blind_spots, candidates, installed, proxy_line};
+use crate::preflight::Diagnosis;
 
-use super::scripts::read_script;
 use super::units::Unit;
 
 /// A group without a `proxy`, and the service of this host that its clients reach.
@@ -44,6 +47,8 @@ struct Replaced {
     edits: Vec<String>,
     /// Whether a hook starts or stops a proxy, which then may not run on a backup.
     has_managed_proxy: bool,
+    /// The units whose program a script starts without systemd.
+    started_outside: BTreeSet<String>,
 }
 
 /// The text for the user, which is empty if nothing is left to do.
@@ -72,6 +77,37 @@ pub(super) async fn advice(config: &Config) -> String {
     out + &remaining_cuts(&future, &served)
 }
 
+/// The tables of the `progress` checks that the file can get as it is, without a `proxy`.
+pub(super) async fn checks_for_hang(config: &Config) -> Vec<String> {
+    let services = installed().await;
+    let mut checks = NewChecks::for_file(config);
+    for one in served_groups(config, &services) {
+        if !notices_hang(config, one.group) && runs_throughout(config, &one).await {
+            let mut proposals = propose(one.service, one.address).await;
+            proposals.retain(|check| matches!(check.probe, Probe::Progress(_)));
+            checks.add(one.group, proposals);
+        }
+    }
+    checks.tables()
+}
+
+fn notices_hang(config: &Config, group: &Group) -> bool {
+    let mut counting = config.checks_of(&group.name).filter(|check| check.effect != Effect::Warn);
+    counting.any(|check| matches!(check.what, Probe::Progress(_)))
+}
+
+/// Whether a service runs whatever the role of its host is. Otherwise its check would fail on a backup, or
+/// just after each takeover.
+async fn runs_throughout(config: &Config, one: &Served<'_>) -> bool {
+    let unit = one.unit();
+    let is_disabled = Unit::read(unit).await.is_ok_and(|unit| unit.is_disabled);
+    let mut hooks = config.hooks.iter().map(|hook| Commands::of_hook(hook, read_script));
+    let follows_role = hooks
+        .any(|hook| hook.stops(unit) || hook.restarts(unit) || (is_disabled && hook.starts(unit)));
+
+    one.run == Run::Always && one.service.is_running && !follows_role
+}
+
 fn has_proxy(config: &Config, group: &Group) -> bool {
     config.kept_together(group).any(|partner| partner.proxy.is_some())
 }
@@ -79,8 +115,13 @@ fn has_proxy(config: &Config, group: &Group) -> bool {
 fn served_groups<'a>(config: &'a Config, services: &'a [Service]) -> Vec<Served<'a>> {
     let hooks: Vec<_> =
         config.hooks.iter().map(|hook| Commands::of_hook(hook, read_script)).collect();
-    // On a backup, a notify script may have stopped the service.
-    let is_started = |service: &Service| hooks.iter().any(|hook| hook.starts(&service.unit));
+    let checks: Vec<_> =
+        config.checks.iter().map(|check| Commands::of_check(check, read_script)).collect();
+    // On a backup, a notify script may have stopped the service. A check may have started it outside its unit.
+    let is_started = |service: &Service| {
+        hooks.iter().any(|hook| hook.starts(&service.unit))
+            || checks.iter().any(|check| check.starts_outside(&service.unit))
+    };
 
     let mut all: Vec<Served<'_>> = Vec::new();
     for group in config.groups.iter().filter(|group| group.proxy.is_none()) {
@@ -141,9 +182,18 @@ fn replaced(config: &Config, served: &[Served<'_>]) -> Replaced {
     let is_notify_script =
         |hook: &&Hook| hook.is_own_script_for(&[On::Active, On::Backup, On::Fault, On::Stop]);
     for hook in config.hooks.iter().filter(is_notify_script) {
-        found.add_hook(hook, &units);
+        found.add_hook(hook, &units, edits_come_last(served));
     }
+
+    let scripts = Commands::of_file(config, read_script);
+    let outside = units.iter().filter(|unit| scripts.iter().any(|one| one.starts_outside(unit)));
+    found.started_outside = outside.map(|unit| (*unit).to_owned()).collect();
     found
+}
+
+/// Until the new file is in force, only the scripts start a proxy that runs only on the holder.
+fn edits_come_last(served: &[Served<'_>]) -> bool {
+    served.iter().any(|one| one.run == Run::Active)
 }
 
 /// Whether the group, or one that moves with it, has this unit as its proxy or gets it.
@@ -172,7 +222,7 @@ impl Replaced {
         }
     }
 
-    fn add_hook(&mut self, hook: &Hook, units: &BTreeSet<&str>) {
+    fn add_hook(&mut self, hook: &Hook, units: &BTreeSet<&str>, edits_come_last: bool) {
         let (name, commands) = (&hook.name, Commands::of_hook(hook, read_script));
         let place = format!("{} of the hook {name}", commands.place().unwrap_or("the command"));
         let is_of_package = hook.what.target().starts_with("/usr/lib/vipd/");
@@ -183,6 +233,15 @@ impl Replaced {
             Some(unit) if commands.is_only_about(unit) => {
                 self.deletions.push(format!("the hook {name}, which starts or stops {unit}"));
                 self.hooks.push(name.clone());
+            }
+            Some(unit) if edits_come_last => {
+                let script = commands.place().unwrap_or("its command");
+                self.deletions.push(format!(
+                    "the hook {name}, if {script} does nothing but start or stop {unit}"
+                ));
+                self.edits.push(format!(
+                    "{place} starts or stops {unit}, unless you have deleted that hook"
+                ));
             }
             Some(unit) => self.edits.push(format!(
                 "{place} starts or stops {unit}. If it does nothing else, delete that hook instead"
@@ -247,6 +306,11 @@ async fn steps(
                 one.unit()
             ));
         }
+        if gets_graceful(future, served, &one.group.name) {
+            for Diagnosis { text, fix, .. } in against_drain(future, one.group) {
+                remarks.insert(format!("note: {text}, unless you {}.", fix.unwrap_or_default()));
+            }
+        }
         remarks.extend(blind_spots(one.service, one.address, &proposals));
         checks.add(one.group, proposals);
     }
@@ -263,8 +327,10 @@ async fn steps(
         unit_steps(served, replaced).await.into_iter().chain(around_edit(steps, served, replaced));
 
     let units: BTreeSet<_> = served.iter().map(Served::unit).collect();
+    let is_blind = served.iter().any(|one| !notices_hang(config, one.group));
+    let hang = if is_blind { ", and only your own checks would notice a hang" } else { "" };
     let mut out = format!(
-        "\nvipd does not restart {}, and only your own checks would notice a hang. These steps change \
+        "\nvipd does not restart {}{hang}. These steps change \
          that. The change of the file cuts the connections, and a pair serves nobody for up to 4 s, so do them all at a quiet \
          time. Leave out a group whose clients do not use the proxy.\n\n",
         Vec::from_iter(units).join(" and ")
@@ -280,12 +346,18 @@ fn around_edit(mut steps: Vec<String>, served: &[Served<'_>], replaced: &Replace
                         scripts, or they work against vipd. Keep a copy, because keepalived needs them if you \
                         go back:";
 
+    let mut edits = Vec::new();
     if !replaced.edits.is_empty() {
-        // Until the new file is in force, only the scripts start such a proxy.
-        let runs_only_on_holder = served.iter().any(|one| one.run == Run::Active);
-        let place = if runs_only_on_holder { steps.len() } else { 0 };
-        steps.insert(place, with_list(EDIT, &replaced.edits));
+        edits.push(with_list(EDIT, &replaced.edits));
     }
+    edits.extend(replaced.started_outside.iter().map(|unit| {
+        format!(
+            "A script starts the program of {unit} outside that unit, where vipd cannot manage it. On every host \
+             where it runs although `systemctl is-active {unit}` fails, end it, and run `sudo systemctl start {unit}`."
+        )
+    }));
+    let place = if edits_come_last(served) { steps.len() } else { 0 };
+    steps.splice(place..place, edits);
 
     steps.push("Run `sudo vipctl doctor` on each host.".to_owned());
     steps
@@ -341,6 +413,21 @@ fn remaining_cuts(future: &Config, served: &[Served<'_>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_hook_is_to_be_deleted_while_the_file_is_open() {
+        let file = "cluster = { name = 'c' }\n[[node]]\nname = 'a'\naddress = '192.0.2.1'\n\
+                    [[group]]\nname = 'lb'\nvrid = 1\naddresses = ['192.0.2.9/24']\n\
+                    [[hook]]\nrun = ['/bin/sh', '-c', 'date; systemctl stop dnsmasq']\non = ['backup']\n";
+        let (config, _) = vipd_formats::config::parse(file).unwrap();
+        for edits_come_last in [true, false] {
+            let mut found = Replaced::default();
+            found.add_hook(&config.hooks[0], &["dnsmasq.service"].into(), edits_come_last);
+
+            assert_eq!(found.deletions.concat().contains("does nothing but"), edits_come_last);
+            assert_eq!(found.edits.concat().contains("delete that hook instead"), !edits_come_last);
+        }
+    }
 
     #[test]
     fn only_a_service_that_is_no_proxy_and_that_a_script_stops_stays_off_the_backups() {

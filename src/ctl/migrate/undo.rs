@@ -1,5 +1,6 @@
 //! `vipctl migrate --undo`: the way back to keepalived.
 
+use std::fmt::Write as _;
 use std::fs::{self, File};
 
 use vipd_data::status::Status;
@@ -37,9 +38,9 @@ pub(super) async fn undo(common: &Common, args: &MigrateArgs) -> Result<u8, Fail
     let is_running = units.vipd.state == State::Running;
     let installed = if is_running { file_in_force(common, args).await? } else { plan::installed() };
     let config = installed.as_ref().map_or(&converted, |(config, _)| config);
+    let host = &cli::host_name().unwrap_or_default();
+    let files = Files { converted: &converted, installed: config, host };
     if !args.force {
-        let host = &cli::host_name().unwrap_or_default();
-        let files = Files { converted: &converted, installed: config, host };
         refuse_obstacles(&files.obstacles(&record, is_running).await)?;
     }
 
@@ -51,11 +52,9 @@ pub(super) async fn undo(common: &Common, args: &MigrateArgs) -> Result<u8, Fail
              lose contact, two hosts may serve.\n",
         );
     }
-    say(
-        common,
-        "vipd will be stopped and disabled on this host, and keepalived enabled and started. Addresses that \
-         this host serves move to another one, which cuts their connections.\n",
-    );
+    let is_last = files.others_with_vipd().await.is_empty();
+    let risks = if is_last { Vec::new() } else { files.risks_beside_vipd() };
+    say(common, &consequences(&files, &risks));
     if args.dry_run {
         return Ok(exit::OK);
     }
@@ -72,6 +71,7 @@ pub(super) async fn undo(common: &Common, args: &MigrateArgs) -> Result<u8, Fail
         ))
     })?;
     match baseline.wait_for_keepalived(&converted).await {
+        Ok(()) if is_last || !risks.is_empty() => say(common, "This host runs keepalived again.\n"),
         Ok(()) => say(
             common,
             "This host runs keepalived again. It works together with the hosts that still run vipd.\n",
@@ -92,6 +92,27 @@ pub(super) async fn undo(common: &Common, args: &MigrateArgs) -> Result<u8, Fail
         say(common, &text);
     }
     Ok(exit::OK)
+}
+
+/// What the switch means for clients.
+fn consequences(files: &Files<'_>, risks: &[String]) -> String {
+    let mut out = "vipd will be stopped and disabled on this host, and keepalived enabled and started. Addresses \
+                   that this host serves move to another one, which cuts their connections.\n"
+        .to_owned();
+
+    let preferred: Vec<_> =
+        files.preferred_groups().iter().map(|group| group.name.as_str()).collect();
+    if !preferred.is_empty() {
+        let _ = writeln!(
+            out,
+            "keepalived prefers this host for {}, so that address then comes here, which cuts its connections, too.",
+            preferred.join(" and ")
+        );
+    }
+    for risk in risks {
+        let _ = writeln!(out, "warning: {risk}.");
+    }
+    out
 }
 
 /// The installed file, unless it is a draft. `--force` does without it if there is no lease to end.

@@ -9,9 +9,17 @@ use super::units::{KEEPALIVED, properties};
 
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// For each script of keepalived, whether its last result was a failure.
+/// The result of a script.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Logged {
+    Succeeded,
+    Failed,
+    TimedOut,
+}
+
+/// The last result of each script of keepalived.
 #[derive(Debug, Default)]
-pub(super) struct Verdicts(BTreeMap<String, bool>);
+pub(super) struct Verdicts(BTreeMap<String, Logged>);
 
 impl Verdicts {
     /// Those of the keepalived that runs. Without its log, no script is known to fail.
@@ -22,26 +30,29 @@ impl Verdicts {
         Self::of_log(&program::run(&argv, LIMIT).await.unwrap_or_default())
     }
 
-    fn of_log(log: &str) -> Self {
+    pub(super) fn of_log(log: &str) -> Self {
         let mut all = Self::default();
         for line in log.lines() {
             let about = line.split_once("VRRP_Script(").and_then(|(_, rest)| rest.split_once(") "));
             let Some((name, result)) = about else { continue };
 
-            let fails = result.starts_with("failed") || result.starts_with("timed_out");
-            if fails || result.starts_with("succeeded") {
-                all.0.insert(name.to_owned(), fails);
-            }
+            let logged = match result.split(' ').next() {
+                Some("succeeded") => Logged::Succeeded,
+                Some("failed") => Logged::Failed,
+                Some("timed_out") => Logged::TimedOut,
+                _ => continue,
+            };
+            all.0.insert(name.to_owned(), logged);
         }
         all
     }
 
-    /// Whether the script fails from which this check was imported. A script that differs between the
+    /// How the script fails from which this check was imported. A script that differs between the
     /// hosts has become several checks, with a number after its name.
-    pub(super) fn fails(&self, check: &str) -> bool {
+    pub(super) fn failure(&self, check: &str) -> Option<Logged> {
         let numbered = check.rsplit_once('-').filter(|(_, number)| number.parse::<u32>().is_ok());
         let script = self.0.get(check).or_else(|| self.0.get(numbered?.0));
-        script == Some(&true)
+        script.copied().filter(|logged| *logged != Logged::Succeeded)
     }
 }
 
@@ -55,7 +66,8 @@ mod tests {
                    Script `c` now returning 1\nVRRP_Script(a) succeeded\nVRRP_Script(b) timed_out\n\
                    VRRP_Script(b-3) succeeded\n";
         let verdicts = Verdicts::of_log(log);
-        let found = ["a", "b", "b-2", "b-3", "c"].map(|check| verdicts.fails(check));
-        assert_eq!(found, [false, true, true, false, false]);
+        let found = ["a", "b", "b-2", "b-3", "c"].map(|check| verdicts.failure(check));
+        let slow = Some(Logged::TimedOut);
+        assert_eq!(found, [None, slow, slow, None, None]);
     }
 }

@@ -12,7 +12,7 @@ const ALERTS: &str = "/var/lib/vipd-commands/alerts";
 const TAKE_OVER: &str = "/etc/keepalived/take-over";
 const STARTS: &str = "#!/bin/sh\nlogger \"taking over from $1\"\nsystemctl start haproxy\n";
 
-fn instance(name: &str, ip: IpAddr, priority: u8, more: &str) -> String {
+pub(super) fn instance(name: &str, ip: IpAddr, priority: u8, more: &str) -> String {
     let vrid = ip.to_string().rsplit('.').next().unwrap_or_default().to_owned();
     format!(
         "vrrp_instance {name} {{\ninterface eth0\nvirtual_router_id {vrid}\npriority {priority}\n\
@@ -22,14 +22,25 @@ fn instance(name: &str, ip: IpAddr, priority: u8, more: &str) -> String {
 
 impl Scene {
     /// A pair with HAProxy, whose keepalived has these files. hap1 serves the first address.
-    fn with_files(label: &str, files: [String; 2]) -> Result<Self> {
+    pub(super) fn with_files(label: &str, files: [String; 2]) -> Result<Self> {
+        Self::with_scripts(label, files, &[(TAKE_OVER, STARTS)])
+    }
+
+    /// The same with these scripts, each after its path.
+    pub(super) fn with_scripts(
+        label: &str,
+        files: [String; 2],
+        scripts: &[(&str, &str)],
+    ) -> Result<Self> {
         let scene = Self::boot(label, 2, Proxy::Haproxy)?;
         for (machine, file) in scene.machines.iter().zip(files) {
             machine.sh("systemctl stop keepalived; ufw allow from 192.168.34.128/29");
             machine
                 .write("/etc/keepalived/keepalived.conf", file.as_bytes(), 0o644)
                 .expect("a file");
-            machine.write(TAKE_OVER, STARTS.as_bytes(), 0o755).expect("a file");
+            for (path, text) in scripts {
+                machine.write(path, text.as_bytes(), 0o755).expect("a file");
+            }
         }
         for machine in &scene.machines {
             machine.sh("systemctl start keepalived");
@@ -39,7 +50,7 @@ impl Scene {
     }
 
     /// A pair with unicast, whose notify commands run HAProxy only on the holder.
-    fn with_notify_commands(label: &str) -> Result<Self> {
+    pub(super) fn with_notify_commands(label: &str) -> Result<Self> {
         let file = |priority, peer: &str, address: &str| {
             let more = format!(
                 "nopreempt\nunicast_peer {{\n{address}\n}}\nnotify_master \"{TAKE_OVER} {peer}\"\n\
@@ -54,18 +65,18 @@ impl Scene {
         Ok(scene)
     }
 
-    fn file(&self, n: usize) -> String {
+    pub(super) fn file(&self, n: usize) -> String {
         self.machines[n].sh(&format!("cat {FILE}")) + "\n"
     }
 
     /// Applies a file on hap1, and returns what that prints.
-    fn apply(&self, text: &str) -> String {
+    pub(super) fn apply(&self, text: &str) -> String {
         self.machines[0].write("/home/admin/new.toml", text.as_bytes(), 0o600).expect("a file");
         self.type_line(0, "vipctl apply --yes new.toml")
     }
 
     /// Demands that `--undo` refuses with these words, and changes nothing.
-    fn demand_refusal(&self, n: usize, words: &str) {
+    pub(super) fn demand_refusal(&self, n: usize, words: &str) {
         let (file, from) = (self.file(n), Stamp::now());
         let printed = self.type_line(n, "! vipctl migrate --undo");
         assert!(printed.contains(words), "{printed}");
@@ -76,7 +87,7 @@ impl Scene {
 }
 
 /// Edits a file as the steps of `--finish` say.
-fn pasted(file: &str, printed: &str) -> String {
+pub(super) fn pasted(file: &str, printed: &str) -> String {
     let mut file = file.to_owned();
     let (mut below, mut end) = (None, String::new());
     for line in printed.lines() {
@@ -150,8 +161,11 @@ fn the_printed_lines_watch_two_active_instances_and_do_not_prevent_the_way_back(
         .machines
         .iter()
         .for_each(|machine| drop(machine.sh(&format!("vipctl wait; : >{ALERTS}"))));
-    for n in 0..2 {
-        scene.type_block(n, "console undo");
+    for (n, preferred) in ["one", "two"].into_iter().enumerate() {
+        let printed = scene.type_block(n, "console undo");
+        assert!(printed.contains(&format!("prefers this host for {preferred},")), "{printed}");
+        assert_eq!(printed.contains("`preempt` was removed"), n == 0, "{printed}");
+        assert!(!printed.contains("still run vipd"), "{printed}");
         scene.wait_served_by("hap1")?;
     }
     scene.wait_address_served_by(SECOND, "hap2")?;
@@ -239,6 +253,7 @@ fn the_way_back_needs_the_command_that_starts_the_proxy() -> Result {
 
     // hap1 is the backup, so its HAProxy does not run.
     let printed = scene.type_block(0, "console finish");
+    assert!(!(scene.type_block(1, "console finish") + &printed).contains("get this check"));
     for step in ["systemctl enable --now haproxy.service", TAKE_OVER, "graceful = "] {
         assert!(printed.contains(step), "{step}: {printed}");
     }
