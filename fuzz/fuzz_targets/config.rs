@@ -26,7 +26,7 @@ fuzz_target!(|bytes: &[u8]| {
     };
     check_spans(&diagnostics, &text);
     check_spans(&lint::haproxy(&text, &[VIP]), &text);
-    let _ = lint::haproxy_sources(&text);
+    let _ = (lint::haproxy_sources(&text), lint::haproxy_backends(&text));
     let _ = (lint::haproxy_binds(&text), lint::haproxy_sockets(&text), lint::included(&text));
     let _ = (lint::haproxy_limit(&text), lint::unbound_keeps_source(&text));
     let _ = lint::option_values(&text, &text, "-f");

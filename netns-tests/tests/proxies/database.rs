@@ -10,6 +10,7 @@ use netns_tests::peer::postgresql;
 use netns_tests::peer::postgresql::startup;
 use netns_tests::three_nodes::VIP;
 use netns_tests::{Error, Host, Proc, Result, Stamp, guide, pause, side_by_side, wait_until};
+use nix::sys::signal::Signal;
 
 use super::site::{SECOND, Site, TIMEOUT};
 use crate::common::{status_text, wait_status};
@@ -21,6 +22,10 @@ const WRITERS: u16 = 5000;
 const REPLICA: &str = "backend replica\n server statistics 127.0.0.1:7000 check";
 /// The `maxconn` of a server.
 const POOL: usize = 90;
+/// The writers' section of HAProxy also has this port in some tests.
+const ALIAS: u16 = 5432;
+/// A port with a pool of its own.
+const POOLED: u16 = 6432;
 const REJECT: &str = "reject with tcp reset";
 const DROP: &str = "drop";
 
@@ -111,6 +116,13 @@ impl Stack {
         self.site.wait_holder(self.backup)
     }
 
+    /// The holder's connections to the pooler, including those that it has closed and the pooler has not.
+    fn connections_to_pooler(&self) -> Result<usize> {
+        let filter = format!("sport = :{POOLED} and dst 192.168.34.{}", 132 + self.holder);
+        let argv = ["ss", "-Htn", "state", "established", "state", "close-wait", &filter];
+        Ok(String::from_utf8_lossy(&self.database.run(&argv)?.stdout).lines().count())
+    }
+
     /// A session that has logged in, and then is idle.
     fn log_in(&self, port: u16) -> Result<TcpStream> {
         let open = || {
@@ -175,6 +187,7 @@ fn a_waiting_connection_does_not_hide_that_haproxy_has_lost_the_primary() -> Res
 
     let outage = Stamp::now().since(began);
     assert!(outage < 25 * SECOND, "{outage:?}: the check has sat out the 30 s of its connection");
+    netns_tests::assert_fast!(outage < 10 * SECOND, "{outage:?}");
     Ok(())
 }
 
@@ -241,5 +254,59 @@ fn a_check_that_waits_for_stalled_logins_leaves_room_in_postgresql() -> Result {
     let server = "host=192.168.34.124 user=vipd options=-cpost_auth_delay=0 connect_timeout=10";
     let login = stack.site.client.run(&["psql", server, "-Xc", "select 1"])?;
     assert!(login.status.success(), "{}", String::from_utf8_lossy(&login.stderr));
+    Ok(())
+}
+
+#[test]
+fn a_pool_that_is_full_through_another_port_is_not_cut() -> Result {
+    let stack = Stack::with("alias", "bind :5000", &format!("bind :5000,:{ALIAS}"))?;
+    let holder = &stack.site.machines[stack.holder];
+    let changes = stack.site.changes();
+
+    let _writers = (0..POOL).map(|_| stack.log_in(ALIAS)).collect::<Result<Vec<_>>>()?;
+    assert!(!write(&stack.site, VIP)?, "the pool is full");
+    pause(12 * SECOND);
+    assert_eq!(stack.site.changes(), changes);
+    assert!(!status_text(holder).starts_with("DOWN"), "{}", status_text(holder));
+
+    // Without HAProxy's file, that looks the same as a primary that rejects this host.
+    holder.sh("chmod 600 /etc/haproxy/haproxy.cfg");
+    wait_status(holder, "DOWN")?;
+    pause(12 * SECOND);
+    assert_eq!(stack.site.changes(), changes);
+    Ok(())
+}
+
+#[test]
+fn clients_of_another_pool_do_not_keep_a_holder_that_the_primary_rejects() -> Result {
+    let stack = Stack::start("other-pool", postgresql::PORT)?;
+    let _reader = stack.log_in(POOLED)?;
+
+    stack.block_holder("5432", REJECT)?;
+    stack.wait_for_writes()
+}
+
+#[test]
+fn a_check_that_waits_in_a_paused_pooler_leaves_few_connections_there() -> Result {
+    let stack = Stack::start("paused", postgresql::POOLER)?;
+    // Their scripts would take connections, too.
+    for machine in &stack.site.machines {
+        machine.sh("systemctl stop keepalived");
+    }
+    stack.site.machines[0].sh(
+        "cd /root; sed 's/^postgresql = .*/&\\nrole = \"primary\"\\ndatabase = \"postgres\"/' /etc/vipd/vipd.toml >new
+         vipctl apply --yes new",
+    );
+    stack.site.settle();
+    let changes = stack.site.changes();
+
+    // This signal pauses it.
+    stack.pooler.signal(Signal::SIGUSR1)?;
+    pause(25 * SECOND);
+
+    // One is the check's line, and one may be a check of HAProxy.
+    let count = stack.connections_to_pooler()?;
+    assert!((1..=7).contains(&count), "{count} connections");
+    assert_eq!(stack.site.changes(), changes);
     Ok(())
 }

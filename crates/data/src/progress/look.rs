@@ -127,7 +127,12 @@ impl Look {
     /// Whether the proxy may have a client on this port that it has answered, however long ago.
     pub fn has_answered_client(&self, port: u16) -> bool {
         let is_incomplete = self.accepted() >= SAMPLE_SIZE;
-        is_incomplete || self.on(Side::Accepted).any(|one| one.port == port && one.is_answered)
+        is_incomplete || self.answered_ports().any(|answered| answered == port)
+    }
+
+    /// The ports on which it has a client that it has answered, once for each client.
+    pub fn answered_ports(&self) -> impl Iterator<Item = u16> {
+        self.on(Side::Accepted).filter(|one| one.is_answered).map(|one| one.port)
     }
 
     /// Whether it leaves data unread, and has served nobody within this time.

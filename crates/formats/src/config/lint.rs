@@ -1,6 +1,7 @@
 //! Finds mistakes in the configuration files of proxies, and where they listen. PURE: the caller
 //! reads the files.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::diag::{Diagnostic, Span};
@@ -198,6 +199,35 @@ pub fn haproxy_binds(text: &str) -> Vec<Bind> {
             }
         }
     }
+    found
+}
+
+/// The backends to which each port in HAProxy's configuration may lead. A port is missing if a variable
+/// chooses its backend.
+pub fn haproxy_backends(text: &str) -> BTreeMap<u16, BTreeSet<&str>> {
+    const SECTIONS: [&str; 4] = ["defaults", "frontend", "listen", "backend"];
+    let lines: Vec<_> = text.lines().map(bare_words).filter(|words| !words.is_empty()).collect();
+
+    let (mut found, mut inherited) = (BTreeMap::<_, BTreeSet<_>>::new(), Vec::new());
+    for section in lines.chunk_by(|_, next| !SECTIONS.contains(&next[0])) {
+        let (mut ports, mut backends) = (Vec::new(), inherited.clone());
+        for line in section {
+            match line.as_slice() {
+                ["listen" | "default_backend" | "use_backend", name, ..] => backends.push(*name),
+                ["bind", addresses, ..] => ports.extend(addresses.split(',').filter_map(endpoint)),
+                _ => {}
+            }
+        }
+
+        for address in ports {
+            found.entry(address.port()).or_default().extend(backends.iter().copied());
+        }
+        if section[0][0] == "defaults" {
+            inherited = backends;
+        }
+    }
+
+    found.retain(|_, backends| !backends.iter().any(|name| name.contains(['%', '$'])));
     found
 }
 

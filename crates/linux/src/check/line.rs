@@ -19,8 +19,9 @@ use super::{Kind as _, Limit, ProbeResult};
 
 /// With the times of Debian's file, HAProxy tries a silent server for 20 s.
 const LONGEST_CALL: Duration = Duration::from_secs(30);
-/// Being turned away fails a check only 5 s after it began to wait, so an earlier second try would gain nothing.
-const LONG_WAIT: Duration = Duration::from_secs(4);
+/// After how many seconds of a wait a second connection is tried. Being turned away fails a check only after
+/// 5 s, so an earlier try would gain nothing. A queue or a paused pooler keeps each one, so there are few.
+const SECOND_TRIES: [u64; 4] = [4, 7, 12, 18];
 
 /// What a run has heard.
 pub(super) enum Heard {
@@ -46,18 +47,27 @@ pub(super) struct Line {
     call: Call,
     /// Since when the calls have brought nothing but silence and late closes.
     waits_since: Option<Instant>,
+    /// When a second connection was last tried.
+    tried_at: Instant,
 }
 
 impl Line {
     pub(super) fn new(what: Postgresql) -> Self {
         let server = Arc::new(Mutex::new(Server::new(what)));
-        Self { server, call: Call::None, waits_since: None }
+        Self { server, call: Call::None, waits_since: None, tried_at: Instant::BOOT }
     }
 
-    /// Whether a connection is open, and the proxy may have changed its mind about new ones meanwhile.
-    pub(super) fn is_stale(&self) -> bool {
-        let has_waited_long = self.waits_since.is_some_and(|at| clock::now() >= at + LONG_WAIT);
-        has_waited_long && matches!(self.call, Call::Open { .. })
+    /// Whether to try a second connection now, because the proxy may have changed its mind about new ones
+    /// while this one was open.
+    pub(super) fn take_second_try(&mut self, now: Instant) -> bool {
+        let (Some(since), Call::Open { .. }) = (self.waits_since, &self.call) else { return false };
+
+        let times = SECOND_TRIES.map(|seconds| since + Duration::from_secs(seconds));
+        let is_due = times.iter().any(|at| self.tried_at < *at && *at <= now);
+        if is_due {
+            self.tried_at = now;
+        }
+        is_due
     }
 
     /// Waits for the open connection within `limit`, or for a new one if there is none.
@@ -107,5 +117,24 @@ impl Line {
     pub(super) fn hang_up(&mut self) {
         self.call = Call::None;
         self.waits_since = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wait_has_few_second_tries_and_the_next_wait_has_them_again() {
+        let address = "192.0.2.1:5000".parse().unwrap();
+        let mut line = Line::new(Postgresql::without_login(address, "vipd", "postgres"));
+
+        for began in [0, 1000].map(|second| Instant::BOOT + Duration::from_secs(second)) {
+            line.call = Call::Open { since: began, result: Box::pin(std::future::pending()) };
+            line.waits_since = Some(began);
+
+            let is_due = |second: &u64| line.take_second_try(began + Duration::from_secs(*second));
+            assert_eq!((0..600).filter(is_due).collect::<Vec<_>>(), [4, 7, 12, 18]);
+        }
     }
 }

@@ -1,19 +1,23 @@
 //! When a request to the local proxy fails, the kernel may know why: the proxy hangs, is busy, or has
 //! closed its port.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use vipd_data::progress::{Clues, Finding, Grace, Progress, Side, Sign, Watched};
-use vipd_formats::config::{Check, Effect, Probe, Product};
+use vipd_data::progress::{Clues, Finding, Grace, Look, Progress, Side, Sign, Watched};
+use vipd_formats::config::{Check, Effect, Probe, Product, lint};
 
 use crate::net::local;
+use crate::system::{clock, file};
 
 use super::line::{Heard, Line};
 use super::observer::{Depth, Observer, Seen};
-use super::{DynKind, Kind, Limit, ProbeError, ProbeResult, postgresql};
+use super::{BlockingTask, DynKind, Kind, Limit, ProbeError, ProbeResult, postgresql};
 
 const FULL: &str = "the proxy seems to be full: it leaves new clients unanswered";
 const BUSY: &str = "no answer in time, but the proxy does not hang";
+/// How long the disk may take for HAProxy's configuration.
+const FILE_LIMIT: Duration = Duration::from_secs(2);
 
 /// When a request without an answer is no failure.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,6 +40,8 @@ pub(super) struct SecondLook {
     line: Option<Line>,
     /// How the proxy has ended the last one after a wait, while it had no client either.
     late_refusal: Option<String>,
+    /// Reads HAProxy's configuration for [`shares_pool`].
+    reading: BlockingTask<Option<String>>,
     /// The previous run found the proxy's port closed.
     was_closed: bool,
 }
@@ -65,6 +71,7 @@ impl SecondLook {
             clues,
             line,
             late_refusal: None,
+            reading: BlockingTask::IDLE,
             was_closed: false,
         })
     }
@@ -210,11 +217,35 @@ impl SecondLook {
         self.line.iter_mut().for_each(Line::hang_up);
     }
 
+    /// Whether the proxy has answered clients that may fill the pool behind `port`; `None` if it has some on
+    /// other ports, and its configuration does not show where those lead.
+    async fn has_clients_in_pool(&mut self, look: &Look, port: u16) -> Option<bool> {
+        if look.has_answered_client(port) {
+            return Some(true);
+        }
+
+        let others: BTreeSet<_> = look.answered_ports().collect();
+        let watched = &self.observer.watched;
+        if others.is_empty() || watched.product() != Product::Haproxy {
+            return Some(false);
+        }
+
+        let path = watched.file.clone()?;
+        let read = self.reading.run(move || file::read_text(&path, file::STATE).ok());
+        let text = Limit::after(FILE_LIMIT).run(read, "").await.flatten().ok()??;
+        shares_pool(&text, port, &others)
+    }
+
     /// Judges a run whose connection still waits, or has just been ended after a wait.
     async fn judge_wait(&mut self, port: u16, waited: Duration) -> ProbeResult {
         self.clues = Clues::default();
         let seen = self.look(Depth::Always).await;
-        let has_clients = seen.as_ref().is_some_and(|seen| seen.look.has_answered_client(port));
+        let may_be_full = match &seen {
+            Some(seen) if self.late_refusal.is_some() => {
+                self.has_clients_in_pool(&seen.look, port).await
+            }
+            Some(_) | None => Some(false),
+        };
         let stands_still = seen.as_ref().is_some_and(|seen| seen.look.stands_still(waited));
 
         let Some(excuse) = seen.and_then(|seen| self.explain_silence(seen, waited)) else {
@@ -230,14 +261,29 @@ impl SecondLook {
             self.line.iter_mut().for_each(Line::hang_up);
         }
         // A full pool also ends the connections that have queued for too long.
-        if has_clients {
+        if may_be_full == Some(true) {
             self.late_refusal = None;
+        }
+        // New clients fail either way, but a move might cut the others for nothing.
+        if may_be_full.is_none() {
+            self.clues.sign = Some(Sign::Stalled);
+            return Ok(excuse.to_owned());
         }
 
         let Some(why) = self.late_refusal.clone() else { return Ok(excuse.to_owned()) };
         self.clues = Clues { grace: Some(Grace::Servers), ..Clues::default() };
         Err(why.into())
     }
+}
+
+/// Whether one of the `others` leads to a backend of `port` in HAProxy's configuration, if that shows it.
+fn shares_pool(configuration: &str, port: u16, others: &BTreeSet<u16>) -> Option<bool> {
+    let backends = lint::haproxy_backends(configuration);
+    let own = backends.get(&port)?;
+
+    let shares = |other| backends.get(other).is_some_and(|theirs| !theirs.is_disjoint(own));
+    let is_shared = others.iter().any(shares);
+    (is_shared || others.iter().all(|other| backends.contains_key(other))).then_some(is_shared)
 }
 
 impl Kind for SecondLook {
@@ -250,7 +296,7 @@ impl Kind for SecondLook {
         };
 
         // HAProxy goes on trying a server that it has marked down, while it turns new clients away.
-        if line.is_stale() {
+        if line.take_second_try(clock::now()) {
             let result = self.check.boxed_probe(limit).await;
             if !limit.over.is_elapsed() {
                 self.hang_up();
@@ -295,6 +341,33 @@ mod tests {
     use vipd_formats::config;
 
     use super::*;
+
+    #[test]
+    fn ports_share_a_pool_if_they_lead_to_one_backend() {
+        let file = "
+            listen writes\n bind :5000\n bind 192.0.2.1:5432,[::1]:5433
+            frontend more\n bind :5002\n use_backend writes if { src 10.0.0.0/8 }
+            listen reads\n bind :5001
+            frontend figures\n bind :7000\n stats enable
+            frontend mapped\n bind :5003\n use_backend %[dst_port,map(/etc/ports)]
+            defaults\n default_backend writes
+            frontend inheriting\n bind :5004";
+
+        for (others, expected) in [
+            (&[5432][..], Some(true)),
+            (&[5433], Some(true)),
+            (&[5002], Some(true)),
+            (&[5004], Some(true)),
+            (&[5003, 5432], Some(true)),
+            (&[5001, 7000], Some(false)),
+            (&[5001, 5003], None),
+            (&[9999], None),
+        ] {
+            let others = others.iter().copied().collect();
+            assert_eq!(shares_pool(file, 5000, &others), expected, "{others:?}");
+        }
+        assert_eq!(shares_pool(file, 9999, &[5001].into()), None);
+    }
 
     /// A request that always fails. The proxy opens its port just after the second one.
     struct Refused {
