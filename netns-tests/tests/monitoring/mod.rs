@@ -5,6 +5,7 @@ mod history;
 mod hooks;
 mod metrics;
 mod primary;
+mod replicas;
 mod status_page;
 mod versions;
 mod webhook;

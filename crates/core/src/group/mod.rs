@@ -190,6 +190,7 @@ impl Group {
     /// the proxy.
     pub(crate) fn settle(&mut self, now: Instant, out: &mut Out<'_>) {
         self.health.end_excuses(now);
+        self.health.follow_elections(now);
         self.review_stop(now, out);
         self.update_proxy_checks(now, out);
         self.review_ports(now, out);
@@ -236,6 +237,7 @@ impl Group {
             self.connections.suspended_until(),
             self.proxy_deadline(),
             self.health.excuses_end_at(),
+            self.health.election_deadline(),
             if self.pair.has_peers() { self.health.port_review_at() } else { None },
             self.fitness.flap_damping.recovers_at(),
             self.fitness.brake.deadline(),

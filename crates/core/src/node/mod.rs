@@ -1090,6 +1090,9 @@ impl Node {
             let old = group.health.get(&result.name);
             let old_sign = old.and_then(|check| check.sign);
             let old_servers = old.map(|check| check.servers.clone()).unwrap_or_default();
+            if old.is_some_and(|check| check.replication != result.replication) {
+                self.peer_health.mark_new_replication(now, result);
+            }
             change = group.checked(now, result, out).or(change.take());
 
             if let Some(check) = group.health.get(&result.name).filter(|k| k.sign != old_sign) {

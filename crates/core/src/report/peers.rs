@@ -3,7 +3,7 @@
 use vipd_data::message::Fitness;
 use vipd_data::message::words::describe_failures;
 use vipd_data::status::{Condition, NodeCheck, Standing};
-use vipd_formats::config::{Effect, Run};
+use vipd_formats::config::{Check, Effect, Run};
 use vipd_formats::types::{Instant, VoterIx};
 use vipd_formats::wire::peer::fact::Fact;
 
@@ -44,7 +44,15 @@ impl View<'_> {
         let is_shared = group.health.failing().any(|check| fails_there(&check.name));
         let is_forbidden = self.operator.forbidden(now, &group.config.name, &node).is_some();
 
-        let fact = Fitness::PeerUnfit { node: &node, why: trouble.text };
+        let is_unknown_there = |role: &Check| {
+            self.peer_health.check(now, voter, &role.name).is_some_and(|c| c.verdict.is_none())
+        };
+        let holds = self.host.active_node(now, group).is_some_and(|holder| holder == node);
+        let fact = if holds && self.host.config().role_checks(&group.config).any(is_unknown_there) {
+            Fitness::PeerWithoutRole { node: &node, why: trouble.text }
+        } else {
+            Fitness::PeerUnfit { node: &node, why: trouble.text }
+        };
         (!is_shared && !is_forbidden).then(|| Condition::new(trouble.since, fact))
     }
 

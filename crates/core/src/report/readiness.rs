@@ -78,6 +78,8 @@ impl View<'_> {
                     since,
                     Unready::FailedAddress { node, group: &group.config.name },
                 ));
+            } else if unmet.requirement == Requirement::Stream {
+                all.push(Condition::new(since, Unready::NotStreaming { node }));
             }
         }
         all

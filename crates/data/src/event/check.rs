@@ -5,7 +5,7 @@ use std::sync::Arc;
 use vipd_formats::types::Instant;
 use vipd_formats::wire::offer::Backends;
 
-use crate::progress::Sign;
+use crate::progress::{Replication, Sign};
 
 /// The result of a run, and the verdict that follows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -29,4 +29,7 @@ pub struct CheckResult {
     /// What HAProxy offers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backends: Option<Arc<Backends>>,
+    /// What Patroni says besides the role.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<Arc<Replication>>,
 }

@@ -72,7 +72,7 @@ impl From<Check<'_>> for Words {
             Check::Unknown { check, found, effect: Effect::Role } => warn(
                 Name::CheckUnknown,
                 format!("check {check} cannot find out the role of the database: {found}"),
-                "This host keeps what it serves until the check passes on another one, and takes nothing over",
+                "This host keeps what it serves until the role goes to another one, and takes nothing over",
                 "Look at the server that the check asks",
             )
             .subject(check),
@@ -112,6 +112,7 @@ pub enum Fitness<'a> {
     KeepsFailing,
     KeptTogether { why: &'a str },
     PeerUnfit { node: &'a str, why: &'a str },
+    PeerWithoutRole { node: &'a str, why: &'a str },
 }
 
 impl From<Fitness<'_>> for Words {
@@ -178,6 +179,7 @@ impl From<Fitness<'_>> for Words {
                 "Another host is preferred for both groups",
                 "Repair that group first",
             ),
+            Fitness::PeerWithoutRole { node, why } => without_role(node, why),
             Fitness::PeerUnfit { node, why } => warn(
                 Name::PeerUnfit,
                 format!("{node} cannot serve: {why}"),
@@ -263,6 +265,16 @@ fn database_refuses(node: Option<&str>, found: &str) -> Words {
         "They are refused. The address stays, because the server still has its role",
         "Look at the log of PostgreSQL there: after a crash, it takes clients once it has recovered",
     )
+}
+
+fn without_role(node: &str, why: &str) -> Words {
+    warn(
+        Name::PeerUnfit,
+        format!("{node} has the address, but cannot find out the role of its database: {why}"),
+        "The address stays until the role goes to another host",
+        format!("Run `vipctl status` on {node}"),
+    )
+    .about(node)
 }
 
 fn port_gone(check: &str, found: &str) -> Words {

@@ -154,6 +154,7 @@ names! {
     BackupLacks = "backup-lacks": [Proxy, Unaffected, Unable, Local, Later],
     HolderLacks = "holder-lacks": [Proxy, SomeUnserved, Able, Local, Now],
     DatabaseRefuses = "database-refuses": [Check, MayNotice, Able, Local, NowOnHolder],
+    NotStreaming = "not-streaming": [Proxy, Unaffected, Unable, Local, Soon],
     ProxyDied = "proxy-died": [],
     ProxyRenewed = "proxy-renewed": [],
     FailedOften = "failed-often": [Proxy, Unaffected, Able, Local, Never],

@@ -172,6 +172,7 @@ pub enum Untested<'a> {
     RunsOnlyOnHolder,
     ClosedPorts(&'a Names),
     OnPurpose,
+    Stream,
     Sites { node: &'a str, why: &'a str },
     NoOffer { node: &'a str },
 }
@@ -184,6 +185,7 @@ impl fmt::Display for Untested<'_> {
                 write!(f, "the hosts cannot reach each other on {}", ports.phrase("port"))
             }
             Self::OnPurpose => f.write_str("the hosts have their servers in different backends"),
+            Self::Stream => f.write_str("vipd cannot see whether its database follows the primary"),
             Self::Sites { node, why } => {
                 write!(f, "the sites of nginx on {node} are not reported: {why}")
             }

@@ -8,6 +8,7 @@ use super::{Name, Names, Words, warn};
 /// A reason that has no other condition.
 pub enum Unready<'a> {
     FailedAddress { node: &'a str, group: &'a str },
+    NotStreaming { node: &'a str },
 }
 
 impl From<Unready<'_>> for Words {
@@ -21,6 +22,13 @@ impl From<Unready<'_>> for Words {
                     "Check that its firewall admits the floating address, and that its service listens there. \
                      vipd cannot see that repair on a backup, so then run `vipctl cleanup {group}`"
                 ),
+            )
+            .about(node),
+            Unready::NotStreaming { node } => warn(
+                Name::NotStreaming,
+                not_streaming(node),
+                format!("If the primary stops, {node} is not promoted, or lacks the latest writes"),
+                format!("Look at `patronictl list`, and at the log of PostgreSQL on {node}"),
             )
             .about(node),
         }
@@ -50,6 +58,7 @@ pub fn awaited(node: &str, unmet: &Unmet) -> String {
             )
         }
         Requirement::Offer => format!("the proxy on {node} does not have {} yet", unmet.names),
+        Requirement::Stream => format!("the database on {node} has yet to stream from the primary"),
         Requirement::Health | Requirement::Address => format!("{node} is not yet known to work"),
     }
 }
@@ -69,6 +78,7 @@ pub fn why_not_ready(node: &str, unmet: &Unmet) -> String {
         Requirement::Offer => lacks(node, &unmet.names),
         Requirement::Stability => format!("{node} works just now, but keeps failing"),
         Requirement::Address => failed_address(node),
+        Requirement::Stream => not_streaming(node),
         Requirement::Partners => {
             format!("{node} is not ready for {}, which moves with this group", unmet.names)
         }
@@ -76,6 +86,10 @@ pub fn why_not_ready(node: &str, unmet: &Unmet) -> String {
             format!("{node} has a fault, which `vipctl status` shows there")
         }
     }
+}
+
+fn not_streaming(node: &str) -> String {
+    format!("the database on {node} does not stream from the primary")
 }
 
 fn failed_address(node: &str) -> String {

@@ -14,7 +14,7 @@ use vipd_formats::types::Instant;
 
 pub use look::{Connection, Design, Listener, Look, SAMPLE_SIZE, Side};
 pub use servers::{HaproxyStart, ServerHistory};
-pub use watched::{Clues, Grace, Sign, Watched};
+pub use watched::{Clues, Grace, Replication, Sign, Watched};
 
 /// A proxy that accepts each client within this time is merely busy.
 const BRIEF_WAIT: Duration = Duration::from_secs(1);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use vipd_formats::config::{Check, Config, Probe, Product, SHORTEST_HANG};
 use vipd_formats::types::Family;
 use vipd_formats::wire::offer::Backends;
+use vipd_formats::wire::patroni::Follower;
 
 use super::Times;
 
@@ -49,6 +50,17 @@ pub enum Grace {
     Servers,
 }
 
+/// What Patroni says about its member, besides the role.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Replication {
+    /// Whether its server streams from another one, if it says so.
+    pub streams: Option<bool>,
+    /// Who replicates from its server, if that is known.
+    pub followers: Option<Vec<Follower>>,
+    /// It has just found that the leader key has expired, or has taken the key and awaits its promotion.
+    pub has_key_expired: bool,
+}
+
 /// What a run of a check has shown about the proxy, besides its result.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Clues {
@@ -60,6 +72,8 @@ pub struct Clues {
     pub grace: Option<Grace>,
     /// What HAProxy offers.
     pub backends: Option<Arc<Backends>>,
+    /// Every run has this if it asks Patroni for the primary.
+    pub replication: Option<Arc<Replication>>,
 }
 
 /// What a check needs to know from the rest of the file, to look at its proxy.

@@ -27,6 +27,8 @@ pub enum Requirement {
     Address,
     /// It is ready for the groups that are kept together with this one.
     Partners,
+    /// Its database streams from the primary.
+    Stream,
 }
 
 named!(Requirement {
@@ -41,6 +43,7 @@ named!(Requirement {
     "offer" => Offer,
     "address" => Address,
     "partners" => Partners,
+    "stream" => Stream,
 });
 
 /// A requirement that is not met.

@@ -7,7 +7,7 @@
 //! * [`bgp`]: the messages of a speaker that only announces and withdraws.
 //! * [`certificate`]: the certificates of servers.
 //! * [`client_probe`]: the packets with which a backup asks for a virtual address.
-//! * [`haproxy`], [`postgresql`]: the answers of these servers to checks.
+//! * [`haproxy`], [`patroni`], [`postgresql`]: the answers of these servers to checks.
 //! * [`icmp`]: echo requests and replies.
 //! * [`nginx`]: its files, and the titles of its processes.
 //! * [`offer`]: the ports, sites and backends of a host.
@@ -25,6 +25,7 @@ pub mod icmp;
 mod ip;
 pub mod nginx;
 pub mod offer;
+pub mod patroni;
 pub mod peer;
 pub mod postgresql;
 pub mod server_states;

@@ -5,14 +5,14 @@
 //! not read the lock. So the role in the body counts, too. It is also 200 while the leader's server
 //! recovers from a crash. The check then passes, so that the address stays, and reports the refusal.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::{Method, StatusCode};
-use serde::Deserialize;
-use serde::de::IgnoredAny;
-use vipd_data::progress::{Clues, Sign};
+use vipd_data::progress::{Clues, Replication, Sign};
 use vipd_formats::config::{self, TlsClient};
 use vipd_formats::types::Instant;
+use vipd_formats::wire::patroni::Body;
 
 use crate::client::http::{Url, ask};
 use crate::net::sockdiag::proxy::listeners;
@@ -27,23 +27,9 @@ const START_TIME: Duration = Duration::from_secs(5);
 /// After that it is no healthy replica. A holder has long given up by then.
 const LONGEST_STOP: Duration = Duration::from_secs(10);
 const USUAL_SERVER_PORT: u16 = 5432;
-/// In these states, a server takes no client unless it has answered Patroni. `unknown` is not among
-/// them: it only says that Patroni's query has failed.
-const CLOSED_STATES: &[&str] = &[
-    "starting",
-    "start failed",
-    "restarting",
-    "restart failed",
-    "stopping",
-    "stopped",
-    "crashed",
-    "creating replica",
-    "initializing new cluster",
-    "initdb failed",
-    "running custom bootstrap script",
-    "starting after custom bootstrap",
-    "custom bootstrap failed",
-];
+/// For so long after a member has read the state of the cluster, a missing leader is news. A member that
+/// cannot reach etcd forgets the leader only after its `retry_timeout`, which is longer.
+const FRESH_FOR: Duration = Duration::from_secs(2);
 
 pub(super) struct Member {
     url: Result<Url, String>,
@@ -54,6 +40,8 @@ pub(super) struct Member {
     server_ports: Option<Vec<u16>>,
     /// Whether the last probe has found those ports closed, or a state in which the server takes no client.
     refuses_clients: bool,
+    /// What else the last probe has found.
+    replication: Replication,
 }
 
 /// What earlier probes have found.
@@ -63,41 +51,9 @@ struct History {
     silent_at: Option<Instant>,
     /// Since when it denies the role, and its server does not run.
     stopped_since: Option<Instant>,
-}
-
-#[derive(Default, Deserialize)]
-struct Body {
-    role: Option<Role>,
-    state: Option<String>,
-    /// Patroni knows this only if the server has answered its query.
-    postmaster_start_time: Option<IgnoredAny>,
-}
-
-impl Body {
-    fn read(bytes: &[u8]) -> Self {
-        serde_json::from_slice(bytes).unwrap_or_default()
-    }
-
-    /// The state of the server, if that shows that it takes no client.
-    fn closed_state(&self) -> Option<&'static str> {
-        if self.postmaster_start_time.is_some() {
-            return None;
-        }
-
-        // A detail may follow, as in "restart failed (stopped)".
-        let state = self.state.as_deref()?.split(" (").next()?;
-        CLOSED_STATES.iter().copied().find(|closed| *closed == state)
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Role {
-    /// Patroni says `master` before version 4.
-    #[serde(alias = "master")]
-    Primary,
-    #[serde(other)]
-    Other,
+    /// The [`Body::last_read`] of the previous probe, and when that was last seen to change.
+    last_read: Option<u64>,
+    read_at: Option<Instant>,
 }
 
 impl Member {
@@ -111,13 +67,22 @@ impl Member {
             history,
             server_ports: None,
             refuses_clients: false,
+            replication: Replication::default(),
         }
+    }
+
+    /// The role that the check asks for.
+    fn wanted(&self) -> &str {
+        let path = self.url.as_ref().ok().and_then(|url| url.path().split('?').next());
+        path.and_then(|path| path.rsplit('/').next()).unwrap_or_default()
     }
 }
 
 impl Kind for Member {
     async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
         self.refuses_clients = false;
+        self.replication = Replication::default();
+        let wanted = self.wanted().to_owned();
         let url = self.url.as_ref().map_err(|why| ProbeError::Unknown(why.clone()))?;
         let tls = if url.is_secure() {
             Some(self.tls.read(self.settings.clone(), limit).await?)
@@ -136,16 +101,20 @@ impl Kind for Member {
         let who = url.authority();
         let (status, body) = answer.map_err(|why| {
             self.history.silent_at = Some(clock::now());
+            self.history.last_read = None;
             let why = if why.contains(who) { why } else { format!("{who}: {why}") };
             self.refuses_clients = self.server_ports.as_deref().is_some_and(are_closed);
             without_role(why, self.refuses_clients)
         })?;
 
         let body = Body::read(&body);
-        self.refuses_clients = body.closed_state().is_some();
+        self.refuses_clients = body.closed_state.is_some();
 
-        let wanted = url.path().split('?').next().and_then(|path| path.rsplit('/').next());
-        let result = self.history.judge(clock::now(), wanted.unwrap_or_default(), status, &body);
+        let result = self.history.judge(clock::now(), &wanted, status, &body);
+        let has_key_expired = self.history.has_key_expired(clock::now(), status, &body);
+        self.replication =
+            Replication { streams: body.streams, followers: body.followers, has_key_expired };
+
         if result.is_ok() && !self.refuses_clients && self.server_ports.is_none() {
             self.server_ports = server_ports(url.uri().port_u16());
         }
@@ -153,7 +122,11 @@ impl Kind for Member {
     }
 
     fn clues(&self) -> Clues {
-        Clues { sign: self.refuses_clients.then_some(Sign::DatabaseRefuses), ..Clues::default() }
+        Clues {
+            sign: self.refuses_clients.then_some(Sign::DatabaseRefuses),
+            replication: (self.wanted() == "primary").then(|| Arc::new(self.replication.clone())),
+            ..Clues::default()
+        }
     }
 }
 
@@ -177,6 +150,19 @@ fn are_closed(ports: &[u16]) -> bool {
 }
 
 impl History {
+    /// See [`Replication::has_key_expired`].
+    fn has_key_expired(&mut self, now: Instant, status: StatusCode, body: &Body) -> bool {
+        let before = std::mem::replace(&mut self.last_read, body.last_read);
+        if before.zip(body.last_read).is_some_and(|(before, last)| before != last) {
+            self.read_at = Some(now);
+        }
+        let is_fresh = self.read_at.is_some_and(|at| now < at + FRESH_FOR);
+
+        // An election may be over between two probes.
+        let has_won = status == StatusCode::OK && body.is_primary == Some(false);
+        has_won || (body.lacks_leader && is_fresh)
+    }
+
     fn judge(
         &mut self,
         now: Instant,
@@ -184,11 +170,11 @@ impl History {
         status: StatusCode,
         body: &Body,
     ) -> ProbeResult {
-        let role = body.role.filter(|_| wanted == "primary");
+        let is_primary = body.is_primary.filter(|_| wanted == "primary");
         self.silent_at.take_if(|at| status == StatusCode::OK || now >= *at + START_TIME);
         let is_starting = self.silent_at.is_some();
 
-        let closed_state = body.closed_state();
+        let closed_state = body.closed_state;
         let is_stopped = status != StatusCode::OK && closed_state.is_some();
         self.stopped_since = is_stopped.then(|| self.stopped_since.unwrap_or(now));
         if self.stopped_since.is_some_and(|since| now >= since + LONGEST_STOP) {
@@ -196,18 +182,18 @@ impl History {
         }
 
         let unknown = |why: String| Err(without_role(why, closed_state.is_some()));
-        match (status, role) {
-            (StatusCode::OK, Some(Role::Other)) => Err(ProbeError::Failed(
+        match (status, is_primary) {
+            (StatusCode::OK, Some(false)) => Err(ProbeError::Failed(
                 "Patroni is the leader, but its server is not the primary".to_owned(),
             )),
             (StatusCode::OK, _) => Ok(match closed_state {
                 Some(state) => format!("Patroni says that the state of its server is \"{state}\""),
                 None => format!("Patroni says that its role is {wanted}"),
             }),
-            (StatusCode::SERVICE_UNAVAILABLE, Some(Role::Primary)) if is_starting => {
+            (StatusCode::SERVICE_UNAVAILABLE, Some(true)) if is_starting => {
                 unknown("Patroni does not know yet whether it is the leader".to_owned())
             }
-            (StatusCode::SERVICE_UNAVAILABLE, _) => {
+            (StatusCode::SERVICE_UNAVAILABLE, _) if body.is_json => {
                 Err(ProbeError::Failed(format!("Patroni says that its role is not {wanted}")))
             }
             _ => unknown(format!("Patroni answered {status}")),
@@ -231,12 +217,14 @@ mod tests {
             (503, r#"{"role": "master"}"#, false, Some(false)),
             (503, r#"{"role": "master"}"#, true, None),
             (503, r#"{"role": "replica"}"#, true, Some(false)),
+            (503, "", false, None),
+            (503, "<html>Service Unavailable</html>", false, None),
             (401, "", false, None),
         ];
         for (status, body, is_starting, expected) in rows {
             let status = StatusCode::from_u16(status).unwrap();
             let mut history =
-                History { silent_at: is_starting.then_some(NOW), stopped_since: None };
+                History { silent_at: is_starting.then_some(NOW), ..History::default() };
             let passed = match history.judge(NOW, "primary", status, &Body::read(body.as_bytes())) {
                 Err(ProbeError::Unknown(_)) => None,
                 result => Some(result.is_ok()),
@@ -266,18 +254,36 @@ mod tests {
         }
     }
 
+    /// Whether the key has expired at each probe of a replica. Each is its second, the `dcs_last_seen` of the
+    /// answer, and whether that has `cluster_unlocked`.
+    fn expiries<const N: usize>(probes: [(u64, u64, bool); N]) -> [bool; N] {
+        let mut history = History::default();
+        probes.map(|(second, last_read, lacks_leader)| {
+            let body = Body { last_read: Some(last_read), lacks_leader, ..Body::default() };
+            let now = NOW + Duration::from_secs(second);
+            history.has_key_expired(now, StatusCode::SERVICE_UNAVAILABLE, &body)
+        })
+    }
+
     #[test]
-    fn only_a_known_state_without_an_answer_of_the_server_proves_a_refusal() {
-        for (body, is_closed) in [
-            (r#"{"state": "starting", "role": "master"}"#, true),
-            (r#"{"state": "restart failed (start failed)"}"#, true),
-            (r#"{"state": "starting", "postmaster_start_time": "2027-01-05 06:00:00"}"#, false),
-            (r#"{"state": "unknown", "role": "master"}"#, false),
-            (r#"{"state": "hibernating"}"#, false),
-            (r#"{"state": 5}"#, false),
-            ("", false),
-        ] {
-            assert_eq!(Body::read(body.as_bytes()).closed_state().is_some(), is_closed, "{body}");
+    fn the_key_has_expired_if_a_member_has_just_read_that() {
+        assert_eq!(expiries([(0, 0, false), (7, 7, true)]), [false, true]);
+        assert_eq!(expiries([(0, 0, false), (7, 7, false), (7, 7, true)]), [false, false, true]);
+    }
+
+    #[test]
+    fn a_member_that_merely_lacks_etcd_says_nothing_about_the_key() {
+        assert_eq!(expiries([(0, 0, false), (10, 10, false), (13, 10, true)]), [false; 3]);
+        assert_eq!(expiries([(50, 10, true), (51, 10, true)]), [false; 2]);
+    }
+
+    #[test]
+    fn a_replica_that_has_the_key_shows_that_the_primary_has_lost_it() {
+        for (body, has_expired) in
+            [(r#"{"role": "replica"}"#, true), (r#"{"role": "master"}"#, false)]
+        {
+            let body = Body::read(body.as_bytes());
+            assert_eq!(History::default().has_key_expired(NOW, StatusCode::OK, &body), has_expired);
         }
     }
 }

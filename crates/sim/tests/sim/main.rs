@@ -29,6 +29,7 @@ mod drain;
 mod interfaces;
 mod lease;
 mod pairs;
+mod replicas;
 mod rollout;
 mod seeds;
 mod services;

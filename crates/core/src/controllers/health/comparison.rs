@@ -45,6 +45,11 @@ impl PeerHealth {
                 nodes.iter().filter_map(|node| self.fact(now, *node, Fact::Servers { check }));
             reports.any(|servers| servers.verdict == Some(true))
         };
+        let has_key_expired = |check: &str| {
+            let mut reports =
+                nodes.iter().filter_map(|node| self.fact(now, *node, Fact::LeaderKey { check }));
+            reports.any(|key| key.fails())
+        };
 
         let groups = || host.groups().values();
         let mut running: BTreeMap<_, _> =
@@ -66,13 +71,17 @@ impl PeerHealth {
                     has_server_elsewhere(check)
                 }
             });
+            // In maintenance, neither the new primary nor this host could take the group.
+            let may_pause = is_holder && !group.is_in_maintenance();
+            let for_election = may_pause && group.health.begin_elections(now, has_key_expired);
+
             let runs_on = running.remove(&group.id);
             let for_proxy = group.proxy.as_mut().is_some_and(|proxy| proxy.set_elsewhere(runs_on));
 
             let is_needed = needed.contains(&group.id);
             let for_holder =
                 std::mem::replace(&mut group.health.is_holder_worse, is_needed) != is_needed;
-            if for_proxy || for_checks || for_servers || for_holder {
+            if for_proxy || for_checks || for_servers || for_election || for_holder {
                 group.settle(now, out);
                 has_changed = true;
             }

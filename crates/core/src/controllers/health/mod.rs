@@ -6,6 +6,7 @@ mod exchange;
 mod offers;
 mod own;
 mod readiness;
+mod replication;
 mod untested;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -113,6 +114,7 @@ impl PeerHealth {
         }
 
         facts.extend(facts_of_readiness(config));
+        facts.extend(replication::facts(config));
 
         Self {
             nodes: config.nodes.iter().map(|_| NodeHealth::default()).collect(),

@@ -20,6 +20,8 @@ use crate::host::Host;
 use crate::parts::health::check::CheckState;
 use crate::parts::health::servers::Shortage;
 
+use super::replication;
+
 /// The maximum number of entries of each kind in a message. Those that fail come first.
 const MAX_ENTRIES: usize = 24;
 /// A host that has just started, or whose role has just changed, is not reported as broken.
@@ -67,6 +69,9 @@ pub(super) fn entries(host: &Host, gate: &GateState, now: Instant) -> Vec<Payloa
     let checks: BTreeMap<_, _> = views.map(|k| ((k.verdict == Some(true), &k.name), k)).collect();
     all.extend(checks.values().take(MAX_ENTRIES).map(|check| check_entry(now, check)));
     all.extend(checks.values().flat_map(|check| sign_entries(now, check)).take(MAX_ENTRIES));
+    all.extend(
+        checks.values().flat_map(|check| replication::entries(host, check)).take(MAX_ENTRIES),
+    );
 
     let new = checks.values().filter(|check| host.new_checks.contains(&check.name));
     let entry = |check: &str| Fact::NewCheck { check }.entry(Some(false), Duration::ZERO, "");

@@ -11,7 +11,7 @@ use vipd_formats::wire::peer::fact::Fact;
 
 use crate::group::Group;
 use crate::host::Host;
-use crate::parts::health::readiness::{Contact, Evidence};
+use crate::parts::health::readiness::{Contact, Evidence, Stream};
 use crate::parts::proxy::ProxySupervisor;
 
 use super::{PeerHealth, present};
@@ -27,6 +27,7 @@ struct Comparison {
     /// `None` between two holders, when there is nothing to compare with.
     contact: Option<Contact>,
     by_offer: Answer,
+    stream: Stream,
     /// The best answer of another backup.
     rival: Option<Answer>,
     /// Another backup is ready, and the agent of its cloud has no warning.
@@ -147,7 +148,9 @@ impl PeerHealth {
         let has_harmless_rival = backups()
             .filter(is_harmless)
             .any(|node| self.answer_of_backup(host, now, group, node) == Some(Answer::Yes));
-        Comparison { holder, contact, by_offer, rival, has_harmless_rival }
+
+        let stream = self.stream(host, now, group, holder);
+        Comparison { holder, contact, by_offer, stream, rival, has_harmless_rival }
     }
 
     fn contact(&self, host: &Host, now: Instant, group: &Group, node: VoterIx) -> Contact {
@@ -192,9 +195,11 @@ fn only_advertises(host: &Host, group: &Group, holder: VoterIx) -> bool {
     !group.is_leased() && !has_talked
 }
 
-/// The answer for one group alone. Between two holders, it stays as it was.
+/// The answer for one group alone.
 fn assess(now: Instant, group: &mut Group, comparison: &Comparison) -> Answer {
-    let Some(contact) = comparison.contact else { return group.readiness.answer().clone() };
+    let Some(contact) = comparison.contact else {
+        return group.readiness.carry_over(now, comparison.stream);
+    };
     if comparison.holder.is_some() && !group.lifecycle.is_held() {
         group.readiness.holder = comparison.holder;
     }
@@ -209,6 +214,7 @@ fn assess(now: Instant, group: &mut Group, comparison: &Comparison) -> Answer {
         health: &group.health,
         limits: &group.fitness.client_limits,
         by_offer: &comparison.by_offer,
+        stream: comparison.stream,
     };
     group.readiness.assess(now, evidence)
 }

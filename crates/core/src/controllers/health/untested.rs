@@ -22,6 +22,24 @@ impl PeerHealth {
         (group, backup): (&Group, VoterIx),
         closed: &[u16],
     ) -> Option<String> {
+        // Only a replica itself knows what its Patroni says.
+        let of_replica = || {
+            if backup == host.me() {
+                return group.readiness.is_stream_untested.then(|| Untested::Stream.to_string());
+            }
+            let follows_primary = host.config().follows_primary(&group.config);
+            follows_primary.then(|| self.sent_untested(now, backup, &group.config.name))?
+        };
+        self.untested_proxy(host, now, (group, backup), closed).or_else(of_replica)
+    }
+
+    fn untested_proxy(
+        &self,
+        host: &Host,
+        now: Instant,
+        (group, backup): (&Group, VoterIx),
+        closed: &[u16],
+    ) -> Option<String> {
         if group.config.proxy.as_ref().is_some_and(|proxy| proxy.run == Run::Active) {
             return Some(Untested::RunsOnlyOnHolder.to_string());
         }

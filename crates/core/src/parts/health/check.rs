@@ -1,16 +1,18 @@
 //! Health checks: the verdicts of all checks become a penalty for this host.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use vipd_data::event::check::CheckResult;
-use vipd_data::progress::Sign;
+use vipd_data::progress::{Replication, Sign};
 use vipd_data::status::rank::Rank;
 use vipd_formats::config::{self, Effect, Subject};
 use vipd_formats::types::Instant;
 
 use crate::parts::offer::SERVERS_SPREAD;
 
+use super::election::Election;
 use super::proxy_checks::ProxyTie;
 use super::servers::Servers;
 
@@ -42,6 +44,9 @@ pub(crate) struct CheckState {
     pub(crate) sign_since: Instant,
     /// What HAProxy has, if the check asks it about all of its servers.
     pub(crate) servers: Servers,
+    /// What Patroni says besides the role, if the check asks it for the primary.
+    pub(crate) replication: Option<Arc<Replication>>,
+    pub(super) election: Election,
     /// When the last run began that has been reported as passed.
     pub(super) passed_at: Instant,
     /// The latest runs have got no answer.
@@ -170,7 +175,9 @@ impl CheckState {
 
     pub(crate) fn describe_failure(&self) -> String {
         let result = if self.verdict.is_some() { "fails" } else { "gives no result" };
-        format!("check {} {result}: {}", self.name, self.found)
+        let is_electing = matches!(self.election, Election::Running { .. });
+        let election = if is_electing { ", and Patroni's leader key has expired" } else { "" };
+        format!("check {} {result}: {}{election}", self.name, self.found)
     }
 }
 
@@ -185,6 +192,8 @@ fn unknown(now: Instant, check: &config::Check) -> CheckState {
         sign: None,
         sign_since: now,
         servers: Servers::default(),
+        replication: None,
+        election: Election::None,
         passed_at: Instant::BOOT,
         is_silent: false,
         is_outdated: false,
@@ -307,11 +316,17 @@ impl Health {
     }
 
     /// The required checks that forbid this host to serve. A host that `holds` the group keeps it while
-    /// a check has no result, unless another host has the role that is asked for.
+    /// a check has no result, unless another host has the role that is asked for, or is about to get it.
     pub(crate) fn unmet(&self, holds: bool) -> impl Iterator<Item = &CheckState> {
         self.checks.iter().filter(|k| k.is_required() && !k.is_idle()).filter(move |k| {
             let is_replaced = k.effect == Effect::Role && k.is_unknown() && k.passes_elsewhere;
-            if holds { k.is_counted() || is_replaced } else { k.verdict != Some(true) }
+            let is_electing = matches!(k.election, Election::Running { .. });
+            let may_return = matches!(k.election, Election::Failed { .. });
+            if holds {
+                k.is_counted() || is_replaced || is_electing
+            } else {
+                k.verdict != Some(true) && !may_return
+            }
         })
     }
 
@@ -424,6 +439,7 @@ impl Health {
         }
         check.set_sign(now, result.sign);
         check.servers.record(now, result);
+        check.replication.clone_from(&result.replication);
         if result.passed == Some(true) {
             check.passed_at = result.began;
         }

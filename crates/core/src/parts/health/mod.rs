@@ -14,6 +14,7 @@
 pub(crate) mod brake;
 pub mod check;
 pub(crate) mod damping;
+mod election;
 pub(crate) mod fitness;
 pub(crate) mod handover;
 pub(crate) mod new_checks;

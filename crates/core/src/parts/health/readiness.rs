@@ -25,6 +25,22 @@ const EVIDENCE_TIME: Duration = Duration::from_secs(8);
 const CONTACT_TIME: Duration = Duration::from_secs(3);
 /// For how long the proxy may be starting, and HAProxy may take to check each server once.
 const START_TIME: Duration = Duration::from_mins(1);
+/// For how long a replica may need to follow a new primary: Patroni looks every 10 s, and may restart it.
+const STREAM_TIME: Duration = Duration::from_secs(30);
+
+/// Whether the database of this host gets the writes of the primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stream {
+    /// It does, or is no replica.
+    Flows,
+    Stopped,
+    /// It cannot, because no primary runs.
+    WithoutSource,
+    /// No Patroni shows it, but one still may.
+    Unseen,
+    /// The check cannot ask for that.
+    Unasked,
+}
 
 /// How this host and the holder hear each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +70,7 @@ pub(crate) struct Evidence<'a> {
     pub(crate) limits: &'a ClientLimits,
     /// What follows from comparing its offer with the holder's.
     pub(crate) by_offer: &'a Answer,
+    pub(crate) stream: Stream,
 }
 
 /// Since when something has been so without a break.
@@ -83,11 +100,15 @@ pub(crate) struct Readiness {
     pub(crate) would_harm: bool,
     /// Why the service of this host could not be tested.
     pub(crate) untested: Option<String>,
+    /// Nobody knows whether its database follows the primary.
+    pub(crate) is_stream_untested: bool,
 
     without_contact: Lasting,
     without_proxy: Lasting,
     without_servers: Lasting,
     awaits_ports: Lasting,
+    without_stream: Lasting,
+    awaits_stream: Lasting,
     /// When the proxy last came back, if this run of vipd has seen it away.
     proxy_started: Option<Instant>,
 }
@@ -102,10 +123,13 @@ impl Readiness {
             is_chosen_last: false,
             would_harm: false,
             untested: None,
+            is_stream_untested: false,
             without_contact: Lasting::default(),
             without_proxy: Lasting::default(),
             without_servers: Lasting::default(),
             awaits_ports: Lasting::default(),
+            without_stream: Lasting::default(),
+            awaits_stream: Lasting::default(),
             proxy_started: None,
         }
     }
@@ -149,7 +173,25 @@ impl Readiness {
             self.of_servers(now, evidence.health),
             self.of_checks(now, evidence.health),
             self.of_contact(now, evidence.contact),
+            self.of_stream(now, evidence.stream),
         ])
+    }
+
+    /// The answer between two holders. It stays as it was, but a replica has yet to follow the next one.
+    pub(crate) fn carry_over(&mut self, now: Instant, stream: Stream) -> Answer {
+        Answer::worst([self.answer.clone(), self.of_stream(now, stream)])
+    }
+
+    fn of_stream(&mut self, now: Instant, stream: Stream) -> Answer {
+        let stopped_for = self.without_stream.update(now, stream == Stream::Stopped);
+        let awaited_for = self.awaits_stream.update(now, stream == Stream::Unseen);
+        self.is_stream_untested = matches!(stream, Stream::Unseen | Stream::Unasked);
+
+        let may_be_seen = awaited_for.is_some_and(|time| time < EVIDENCE_TIME);
+        if may_be_seen || stream == Stream::WithoutSource {
+            return Answer::NotYetKnown(Requirement::Stream.unmet());
+        }
+        no_after(stopped_for, STREAM_TIME, Requirement::Stream.unmet())
     }
 
     fn of_contact(&mut self, now: Instant, contact: Contact) -> Answer {

@@ -137,6 +137,7 @@ impl CheckRuns {
             silent_since: self.debounce.silent_since().into_iter().chain(hung_since).min(),
             sign: clues.sign,
             backends: clues.backends,
+            replication: clues.replication,
         })
     }
 

@@ -36,6 +36,10 @@ pub enum Fact<'a> {
     Ready { group: &'a str },
     /// Whether the database takes clients, as far as this check of its role knows.
     TakesClients { check: &'a str },
+    /// Whether its database streams to that of this node; no verdict if it cannot tell.
+    Feeds { check: &'a str, node: &'a str },
+    /// Fails while its Patroni shows that no other member has the leader key, outside a pause.
+    LeaderKey { check: &'a str },
     /// A reload has added or changed the check, and it has not passed on any host. It is sent, as
     /// failing, only while that lasts.
     NewCheck { check: &'a str },
@@ -123,6 +127,8 @@ impl fmt::Display for Fact<'_> {
             Self::Servers { check } => write!(f, "servers {check}"),
             Self::Ready { group } => write!(f, "ready {group}"),
             Self::TakesClients { check } => write!(f, "takes clients {check}"),
+            Self::Feeds { check, node } => write!(f, "feeds {check} {node}"),
+            Self::LeaderKey { check } => write!(f, "leader key {check}"),
             Self::NewCheck { check } => write!(f, "new check {check}"),
             Self::OwnPorts { group } => write!(f, "ports {group}"),
             Self::FurtherPorts { group } => write!(f, "further ports {group}"),
@@ -162,6 +168,8 @@ mod tests {
             (Fact::Conflict { group }, "conflict g"),
             (Fact::Full { check }, "full c"),
             (Fact::Servers { check }, "servers c"),
+            (Fact::Feeds { check, node: "n" }, "feeds c n"),
+            (Fact::LeaderKey { check }, "leader key c"),
             (Fact::OwnPorts { group }, "ports g"),
             (Fact::Fault { condition: "disk-failing" }, "disk-failing"),
             (Fact::OtherAddresses { group }, "address-list-differs g"),
