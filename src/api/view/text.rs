@@ -216,7 +216,7 @@ fn visible(text: &str) -> usize {
 
 /// Removes control characters, because names and reasons can come from other hosts.
 pub(crate) fn clean(text: &str) -> String {
-    text.replace(|c: char| c.is_control(), " ")
+    text.replace(vipd_formats::wire::text::steers_terminal, " ")
 }
 
 fn length(text: &str) -> usize {
@@ -249,6 +249,7 @@ mod tests {
     #[test]
     fn control_characters_are_removed() {
         assert_eq!(cell("a\x1b[2J\nb", Tone::Plain)[0].text, "a [2J b");
+        assert_eq!(clean("a\u{202e}b\u{2067}c, שלום"), "a b c, שלום");
     }
 
     #[test]

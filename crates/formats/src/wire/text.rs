@@ -16,6 +16,11 @@ pub fn without_mark(text: &str) -> &str {
     text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)
 }
 
+/// Whether a terminal would obey a character instead of showing it. Some reverse the text that follows.
+pub fn steers_terminal(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 /// A character that is invisible, or is easily taken for another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LookAlike {

@@ -270,7 +270,7 @@ fn clean(message: &str) -> String {
         .lines()
         .collect::<Vec<_>>()
         .join("\n    ")
-        .replace(|c: char| c.is_control() && c != '\n', "?")
+        .replace(|c: char| vipd_formats::wire::text::steers_terminal(c) && c != '\n', "?")
 }
 
 fn quoted(value: &str) -> String {
