@@ -144,14 +144,35 @@ fn adverts_filtered(
     let is_unicast = transport != Transport::Multicast;
     let older = if is_unicast { " (before ufw 0.36.2, without `proto vrrp`)" } else { "" };
     let ipv6 = if has_ipv6 { " and `ufw allow from fe80::/10 to ff02::12`" } else { "" };
+    let switch = if is_unicast {
+        ""
+    } else {
+        ". If the network drops multicast, set `transport = \"unicast\"` in the group"
+    };
     warn(
         Name::AdvertsFiltered,
         format!("the VRRP adverts of {sender} (IP protocol 112) do not reach {receiver}"),
         "Only one host serves, because the two still hear each other over UDP",
         format!(
             "Let VRRP pass in both directions. On {receiver}: `ufw allow from {from}{to}`{older}{ipv6}, \
-             or `meta l4proto 112 accept` in nftables"
+             or `meta l4proto 112 accept` in nftables{switch}"
         ),
     )
     .about(receiver)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_adverts_suggest_unicast_only_to_a_group_without_it() {
+        let text = |transport| {
+            adverts_filtered("hap1", [192, 0, 2, 1].into(), "hap2", false, transport).text()
+        };
+        let advice = "transport = \"unicast\"";
+
+        assert!(text(Transport::Multicast).contains(advice));
+        assert!(!text(Transport::Unicast { min_hops: 255 }).contains(advice));
+    }
 }
