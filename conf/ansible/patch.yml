@@ -1,5 +1,5 @@
-# Upgrades all packages and reboots, one host after the other. With `graceful` in vipd.toml, clients
-# lose no request. See hosts.md.
+# Upgrades all packages and reboots, one host after the other. With `graceful` in vipd.toml, open
+# connections get that long to finish, and only those that are still open then are reset. See hosts.md.
 - name: Patch and reboot the load balancers in turn
   hosts: vipd
   become: true

@@ -48,6 +48,24 @@
       diff: false
       notify: Reload vipd
 
+    - name: Find the scripts that root has yet to allow
+      ansible.builtin.command: vipctl check
+      register: checked
+      changed_when: false
+
+    # Mail needs root, because sendmail does not work in the sandbox. Other scripts are yours to allow.
+    - name: Allow the hook for mail
+      ansible.builtin.lineinfile:
+        path: /etc/vipd/allowed
+        line: "{{ item }}"
+        create: true
+        owner: root
+        group: root
+        mode: "0600"
+      loop: "{{ checked.stdout | default('') | regex_findall(mail_line, multiline=true) }}"
+      vars:
+        mail_line: 'script root /usr/lib/vipd/mail(?: -f)?(?: \w[\w.+-]*@[\w.-]+)+$'
+
     - name: Start vipd
       ansible.builtin.systemd:
         name: vipd
@@ -66,3 +84,15 @@
       ansible.builtin.command: vipctl wait
       changed_when: false
       tags: wait
+
+    # A warning, such as filtered VRRP, does not keep the cluster from being ready.
+    - name: Read the status
+      ansible.builtin.command: vipctl status
+      register: status
+      changed_when: false
+      failed_when: false
+
+    - name: Show what still needs attention
+      ansible.builtin.debug:
+        var: status.stdout_lines
+      when: status.rc | default(0) != 0

@@ -254,9 +254,29 @@ fn playbook_sets_up_two_hosts(rootfs: &Rootfs, version: &str) -> Result {
     assert_eq!(second.matches("changed=0").count(), 2, "{second}");
     assert_eq!(pair.holder()?, holder);
 
+    playbook_allows_only_the_hook_for_mail(&pair, &block(&page, "console play"));
     playbook_hides_a_webhook(&pair, &block(&page, "console play"));
     assert_eq!(pair.holder()?, holder);
     Ok(())
+}
+
+fn playbook_allows_only_the_hook_for_mail(pair: &WebServers, play: &str) {
+    let controller = &pair.machines[0];
+    for machine in &pair.machines {
+        machine.sh("printf '#!/bin/sh\\ncat >>/root/mails\\n' >/usr/local/sbin/sendmail
+                    chmod 755 /usr/local/sbin/sendmail");
+    }
+    let hook = |run| format!("[[hook]]\nrun = [{run}]\nuser = 'root'\non = ['alert']\n");
+    let hooks = hook("'/usr/lib/vipd/mail', 'ops@example.com'") + &hook("'/bin/true'");
+    controller.sh(&format!("cp /root/vipd.toml /root/plain; echo \"{hooks}\" >>/root/vipd.toml"));
+
+    assert!(run(controller, play).contains("root has not allowed it"));
+    for machine in &pair.machines {
+        machine.sh("vipctl hook mail; grep -q TEST /root/mails");
+        let allowed = machine.sh("cat /etc/vipd/allowed");
+        assert_eq!(allowed.trim(), "script root /usr/lib/vipd/mail ops@example.com");
+    }
+    controller.sh("cp /root/plain /root/vipd.toml");
 }
 
 /// Neither the token nor the cluster key is left where an ordinary user can read it.
