@@ -86,7 +86,7 @@ fn calls(keys: &str) -> Vec<(String, Call)> {
     let other = |what, kind: &str, about: Option<&str>| {
         let mut note = state(State::Active).note;
         (note.kind, note.group, note.about) = (kind.into(), None, about.map(str::to_owned));
-        HookEvent { what, note, priority: None }
+        HookEvent { what, note, priority: None, alert: None }
     };
     let states = [State::Active, State::Backup, State::Fault, State::Stop].map(state);
     let others = [

@@ -3,7 +3,8 @@
 use netns_tests::{Result, wait_until};
 use serde_json::Value;
 
-use super::site::{Site, TIMEOUT};
+use super::site::{SECOND, Site, TIMEOUT, request};
+use crate::common::wait_ok_and_safe;
 
 const ALERTS: &str = "--yes --alert ops@example.com --alert http://127.0.0.1:9000/hooks/s3cr3tpath";
 
@@ -52,13 +53,18 @@ impl Site {
         wait_until(part, 2 * TIMEOUT, all_say_so).map(drop)
     }
 
+    /// What the webhooks have got.
+    fn posts(&self) -> Vec<Value> {
+        let all: String =
+            self.machines.iter().map(|host| host.sh("cat /root/posts") + "\n").collect();
+        all.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
+    }
+
     /// The texts with this beginning that the webhooks have got, once there is one.
     fn wait_for_posts(&self, beginning: &str) -> Result<Vec<String>> {
         let mut texts = Vec::new();
         wait_until(beginning, 2 * TIMEOUT, || {
-            let all: String =
-                self.machines.iter().map(|host| host.sh("cat /root/posts") + "\n").collect();
-            let bodies = all.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+            let bodies = self.posts().into_iter();
             texts = bodies.map(|body| body["text"].as_str().expect("a text").to_owned()).collect();
             texts.retain(|text| text.starts_with(beginning));
             Ok(!texts.is_empty())
@@ -97,6 +103,54 @@ fn a_lost_quorum_reaches_the_mailbox_and_a_webhook_that_was_down() -> Result {
     assert!(site.wait_for_posts("OK")?[0].contains("The address was DOWN for"));
     assert!(!survivor.sh("journalctl -u vipd; vipctl events; vipctl hook").contains("s3cr3t"));
     Ok(())
+}
+
+#[test]
+fn a_crash_of_the_holders_proxy_opens_and_closes_one_incident() -> Result {
+    let site = Site::with_options("alert-crash", 2, SETUP, ALERTS)?;
+    let ((holder, backup), changes) = (site.settle(), site.changes());
+    let crash = |host: usize| site.machines[host].sh("systemctl kill -s KILL nginx");
+
+    // Neither of these cuts a client unexpectedly. An alert for them would come before the last one.
+    crash(backup);
+    site.machines[holder].sh("systemctl reload nginx");
+    site.settle();
+
+    let client = site.wait_for_connection()?;
+    crash(holder);
+    assert!(request(&client, SECOND).is_err());
+    site.wait_for_posts("OK")?;
+
+    let mut posts = site.posts();
+    posts.sort_by_key(|post| post["time"].to_string());
+    let kinds: Vec<_> = posts.iter().map(|post| &post["alert"]).collect();
+    assert_eq!(kinds, ["warning", "resolved"], "{posts:#?}");
+    assert!(posts.iter().all(|post| post["kind"] == "alert" && post["incident"] == "lb:lb"));
+
+    let name = site.hosts[holder].name();
+    let subject = format!("Subject: .*WARNING, look at {name}: nginx.service has failed on {name}");
+    assert!(
+        site.machines
+            .iter()
+            .any(|host| !host.sh(&format!("grep '{subject}' /root/mails || true")).is_empty())
+    );
+    assert_eq!(site.changes(), changes);
+    Ok(())
+}
+
+#[test]
+fn a_warning_of_the_holder_shows_on_the_backup_and_does_not_hold_up_wait() -> Result {
+    let site = Site::with_options("alert-shown", 2, SETUP, "")?;
+    site.append("[[check]]\nname = 'licence'\nfile = '/etc/vipd/expired'\neffect = 'warn'");
+    let (holder, backup) = site.settle();
+
+    site.machines[holder].sh("touch /etc/vipd/expired");
+    site.wait_for_status("check licence fails")?;
+    assert!(site.status(backup).starts_with("WARNING"));
+    assert_eq!(site.settle(), (holder, backup));
+
+    site.machines[holder].sh("rm /etc/vipd/expired");
+    site.machines.iter().try_for_each(wait_ok_and_safe)
 }
 
 #[test]

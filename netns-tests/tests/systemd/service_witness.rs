@@ -10,7 +10,7 @@ use std::time::Duration;
 use netns_tests::config::{Config, Group, Node};
 use netns_tests::nspawn;
 use netns_tests::peer::vipd::Vipd;
-use netns_tests::{Host, Lab, Result, Stamp, Watch, pause};
+use netns_tests::{Host, Lab, Result, Stamp, Watch, pause, wait_until};
 use serde_json::Value;
 
 const VIP: &str = "192.168.34.85";
@@ -95,7 +95,18 @@ fn the_second_node_serves_with_the_vote_of_the_witness() -> Result {
     machine.sh("vipctl status --all --json | grep -q '\"settled\": *true' && vipctl reload");
     machine.sh("echo oops >>/etc/vipd/vipd.toml");
     wait_for(&machine, "vipctl wait --timeout 1s 2>&1 | grep -q mistakes");
+    let nodes_know = |expected: bool| {
+        wait_until("the news of the witness's file", 20 * SECOND, || {
+            let mut all = Vec::new();
+            for (_, vipd) in &hosts {
+                all.push(vipd.status()?["conditions"].to_string().contains("has mistakes"));
+            }
+            Ok(all == [expected; 2])
+        })
+    };
+    nodes_know(true)?;
     machine.sh("sed -i /oops/d /etc/vipd/vipd.toml; vipctl reload");
+    nodes_know(false)?;
 
     // `doctor` asks the running witness, and misses nothing that only a node needs. The files of the
     // nodes have another path of the key.

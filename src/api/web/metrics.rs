@@ -16,7 +16,9 @@ use prometheus_client::registry::Registry;
 use serde::Serialize;
 use vipd_data::event::drain::DrainPhase;
 use vipd_data::status::moves::Move;
-use vipd_data::status::{AddressState, Cause, GroupStatus, ProxyState, Role, Severity, Status};
+use vipd_data::status::{
+    AddressState, Cause, GroupStatus, Name, ProxyState, Role, Severity, Status,
+};
 use vipd_formats::types::{Instant, Priority};
 
 use vipd_operations::verdict::{self, Level, Now, State, Summary};
@@ -225,7 +227,9 @@ fn overview(sheet: &mut MetricSheet, summary: &Summary) {
     let help = "0: healthy; 1: something needs attention; 2: clients get errors; 3: this host knows \
                 no host that serves the group";
     sheet.gauges("vipd_group_state", help, states);
-    let problems = summary.problems.iter().map(|problem| {
+    // The host that has a warning reports it under its own name, and a copy would be a second alert.
+    let own = summary.problems.iter().filter(|problem| problem.name != Name::PeerWarns.as_str());
+    let problems = own.map(|problem| {
         // A fault that names no other host is a fault of this one.
         let own = if problem.severity >= Level::Warn { summary.node.as_str() } else { "" };
         let all = labels([

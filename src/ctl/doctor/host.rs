@@ -306,7 +306,10 @@ fn binds(
 fn problems(status: &Status, now: Timestamp) -> Vec<Diagnosis> {
     let all = Summary::new(status, now, None).map(|summary| summary.problems).unwrap_or_default();
     let new = |problem: &Problem| {
-        problem.severity >= Level::Warn && !FOUND_ELSEWHERE.contains(&problem.name.as_str().into())
+        let name = Name::from(problem.name.as_str());
+        problem.severity >= Level::Warn
+            && name != Name::PeerWarns
+            && !FOUND_ELSEWHERE.contains(&name)
     };
     let result = |problem: Problem| {
         let error = problem.severity == Level::Error;

@@ -72,8 +72,8 @@ struct All {
     me: usize,
     states: HookStates,
     queues: BTreeMap<Option<String>, HookQueue>,
-    /// Keeps the calls of all webhooks in their order, for each queue.
-    turns: BTreeMap<Option<String>, Arc<tokio::sync::Mutex<()>>>,
+    /// Keeps the calls of all webhooks of one server in their order, for each queue.
+    turns: BTreeMap<(Option<String>, String), Arc<tokio::sync::Mutex<()>>>,
     stats: BTreeMap<String, HookStats>,
     calls: u64,
 }
@@ -186,8 +186,8 @@ impl Hooks {
     ///
     /// # Errors
     /// Why it failed. Reporting that is left to the monitor, which tries again.
-    pub(crate) async fn deliver(&self, hook: &Hook, alert: Note) -> Result<(), String> {
-        let raised = Now { boot: clock::now(), wall: Timestamp::now() }.at(alert.at);
+    pub(crate) async fn deliver(&self, hook: &Hook, alert: alerts::Message) -> Result<(), String> {
+        let raised = Now { boot: clock::now(), wall: Timestamp::now() }.at(alert.note.at);
         let event = HookEvent::alert(alert);
         let call = self.0.call(hook, &event, raised, hook.timeout).await;
 
@@ -349,7 +349,7 @@ impl Shared {
         let is_webhook = matches!(hook.what, HookKind::Post { .. });
         let permits = if is_webhook { &self.webhook_permits } else { &self.background_permits };
         let Ok(permit) = Arc::clone(permits).acquire_owned().await else { return };
-        let turn = if is_webhook { self.turn(&event) } else { Arc::default() };
+        let turn = if is_webhook { self.turn(&hook, &event) } else { Arc::default() };
 
         self.busy.send_modify(|busy| *busy += 1);
         let shared = Arc::clone(self);
@@ -365,10 +365,13 @@ impl Shared {
         let _ = tokio::time::timeout(head_start, call).await;
     }
 
-    fn turn(&self, event: &HookEvent) -> Arc<tokio::sync::Mutex<()>> {
+    fn turn(&self, hook: &Hook, event: &HookEvent) -> Arc<tokio::sync::Mutex<()>> {
         let mut all = self.lock();
         all.turns.retain(|_, turn| Arc::strong_count(turn) > 1);
-        Arc::clone(all.turns.entry(event.note.group.clone()).or_default())
+
+        // Such as `https://chat.example.com:8443`.
+        let server = hook.what.target().split('/').take(3).collect::<Vec<_>>().join("/");
+        Arc::clone(all.turns.entry((event.note.group.clone(), server)).or_default())
     }
 
     /// Makes one call; `None` if the hook's style has no name for the event.

@@ -34,18 +34,21 @@ impl Rig {
     }
 
     fn configure(&self, rows: &[&str]) {
+        let run = self.dir.join("notify");
+        let hook = |(n, row): (usize, &&str)| {
+            format!("[[hook]]\nname = \"h{n}\"\nrun = [\"{}\"]\n{row}\n", run.display())
+        };
+        self.configure_with(&rows.iter().enumerate().map(hook).collect::<String>());
+    }
+
+    fn configure_with(&self, hooks: &str) {
         let nodes = [1, 2]
             .map(|n| format!("[[node]]\nname = \"hap{n}\"\naddress = \"192.168.34.13{n}\"\n"));
         let groups = [("a", 85), ("b", 86)].map(|(name, n)| {
             let address = format!("addresses = [\"192.168.34.{n}/24\"]");
             format!("[[group]]\nname = \"{name}\"\nvrid = {n}\n{address}\n")
         });
-        let run = self.dir.join("notify");
-        let hook = |(n, row): (usize, &&str)| {
-            format!("[[hook]]\nname = \"h{n}\"\nrun = [\"{}\"]\n{row}\n", run.display())
-        };
-        let hooks: String = rows.iter().enumerate().map(hook).collect();
-        let all = [nodes.concat(), groups.concat(), hooks].concat();
+        let all = [&nodes.concat(), &groups.concat(), hooks].concat();
         let text = format!("[cluster]\nname = \"lb\"\n{all}");
         self.hooks.configure(&config_of(&text));
     }
@@ -210,4 +213,24 @@ async fn a_repaired_script_is_noticed_at_the_reload() {
         }
         assert_eq!(rig.hooks.status().1.is_empty(), !wrong, "{mode:o}");
     }
+}
+
+#[tokio::test]
+async fn a_silent_webhook_holds_up_only_those_of_its_own_server() {
+    let listen = async || tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (silent, other) = (listen().await, listen().await);
+    let hooks = [("add", &silent), ("remove", &silent), ("chat", &other)].map(|(name, server)| {
+        let address = server.local_addr().unwrap();
+        format!("[[hook]]\nname = '{name}'\nurl = 'http://{address}/{name}'\ntimeout = '60s'\n")
+    });
+    let rig = Rig::new("webhooks", "", &[]);
+    rig.configure_with(&hooks.concat());
+
+    rig.queue_event("a", "active");
+    let _unanswered = silent.accept().await.unwrap();
+    let called = tokio::time::timeout(Duration::from_secs(30), other.accept()).await;
+    assert!(called.is_ok(), "the other server had to wait");
+
+    let overtaken = tokio::time::timeout(Duration::from_millis(100), silent.accept()).await;
+    assert!(overtaken.is_err(), "a second call has overtaken the first one");
 }

@@ -1157,6 +1157,7 @@ impl Node {
             Event::Reload(config, secrets) => self.reload(now, config, &secrets, out),
             Event::Stop => self.lifecycle.stop(&mut self.host, now, out),
             Event::LoanSaved(kept) => self.loan.on_saved(&mut self.host, now, kept),
+            Event::Publish(notices) => self.notices.publish(&self.host, now, notices, out),
             _ => {}
         }
         self.finish_stop(now, out);

@@ -42,6 +42,11 @@ pub enum Monitoring<'a> {
         what: &'a str,
         effect: &'a str,
     },
+    /// Any other warning of another host, in its own words.
+    PeerWarns {
+        node: &'a str,
+        what: &'a str,
+    },
 }
 
 impl From<Monitoring<'_>> for Words {
@@ -89,13 +94,24 @@ impl From<Monitoring<'_>> for Words {
             )
             .about(host),
             Monitoring::OfPeer { node, name, what, effect } => {
-                let what = match what.strip_prefix("this host ") {
-                    Some(rest) => format!("{node} {rest}"),
-                    None => format!("on {node}, {what}"),
-                };
                 let step = format!("Run `vipctl status` on {node}");
-                warn(name, what, effect.replace("this host", node), step).about(node)
+                warn(name, on_peer(node, what), effect.replace("this host", node), step).about(node)
             }
+            Monitoring::PeerWarns { node, what } => warn(
+                Name::PeerWarns,
+                on_peer(node, what),
+                "Only that host knows what this means for clients",
+                format!("Run `vipctl status` on {node}"),
+            )
+            .about(node),
         }
+    }
+}
+
+/// What another host says of itself, for a reader on this one.
+fn on_peer(node: &str, what: &str) -> String {
+    match what.strip_prefix("this host ") {
+        Some(rest) => format!("{node} {rest}"),
+        None => format!("on {node}, {what}"),
     }
 }

@@ -200,6 +200,7 @@ names! {
     Verdict = "verdict": [],
     Alert = "alert": [],
     AlertUndelivered = "alert-undelivered": [Host, Unaffected, Able, Shared(NOT_TOLD), Never],
+    PeerWarns = "peer-warns": [Host, MayNotice, Able, Local, Never],
     StopTimedOut = "stop-timed-out": [],
     // The lease
     NobodyServes = "nobody-serves": [Votes, MayNotice, Unable, Local, Later],

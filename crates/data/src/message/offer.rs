@@ -122,8 +122,9 @@ impl From<Gap<'_>> for Words {
                 &format!("unlike that on {other}"),
                 "Their clients get errors or a backup server. The address stays, because other backends work",
                 format!(
-                    "Repair the way from {holder} to those servers. To have the address move for a backend, \
-                     name it with the key `backend` in a `haproxy` check"
+                    "If those servers are in MAINT on {holder}, enable them, and otherwise repair the way to \
+                     them. To have the address move for a backend, name it with the key `backend` in a \
+                     `haproxy` check"
                 ),
             ),
             Gap::FailsRequests { holder, backends } => backend_down(

@@ -10,9 +10,13 @@ use crate::message::duration::format_in_sentence;
 
 /// Where a group is now and why, as a complete sentence. `from` is the previous holder.
 pub(crate) fn describe_move(to: &str, from: Option<&str>, cause: Cause, words: &str) -> String {
+    format!("now on {to}; {}", why_moved(to, from, cause, words))
+}
+
+fn why_moved(to: &str, from: Option<&str>, cause: Cause, words: &str) -> String {
     let (is_known, from) = (from.is_some(), from.unwrap_or("the previous holder"));
     let detail = if words.is_empty() { String::new() } else { format!(": {words}") };
-    let why = match cause {
+    match cause {
         Cause::Free if is_known => format!("no host had held it after {from}"),
         Cause::Free => "no other host held it".to_owned(),
         Cause::HostSilent if words.is_empty() => {
@@ -43,8 +47,7 @@ pub(crate) fn describe_move(to: &str, from: Option<&str>, cause: Cause, words: &
             format!("vipd was restarted on {from} and did not start again in time")
         }
         Cause::Unknown => format!("{from} held it before"),
-    };
-    format!("now on {to}; {why}")
+    }
 }
 
 /// The last move of a group.
@@ -91,22 +94,27 @@ impl Move {
     /// The move as a sentence.
     pub fn words(&self) -> String {
         let words = describe_move(&self.to, self.from.as_deref(), self.cause, &self.detail);
-        if let Some(time) = self.hold_time_ms {
-            return format!(
-                "{words}; clients may wait for the BGP hold time of {}, until the routers drop the \
-                 old route",
-                format_in_sentence(Duration::from_millis(time))
-            );
-        }
-        match self.gap_ms {
-            Some(gap) => {
-                format!(
-                    "{words}; no service for about {}",
-                    format_in_sentence(Duration::from_millis(gap))
-                )
-            }
+        match self.gap_words() {
+            Some(gap) => format!("{words}; {gap}"),
             None => words,
         }
+    }
+
+    /// The part of that sentence which names the cause.
+    pub fn why(&self) -> String {
+        why_moved(&self.to, self.from.as_deref(), self.cause, &self.detail)
+    }
+
+    /// The part which says for how long clients were not served, if that is known.
+    pub fn gap_words(&self) -> Option<String> {
+        let time = |ms| format_in_sentence(Duration::from_millis(ms));
+        if let Some(ms) = self.hold_time_ms {
+            return Some(format!(
+                "clients may wait for the BGP hold time of {}, until the routers drop the old route",
+                time(ms)
+            ));
+        }
+        Some(format!("no service for about {}", time(self.gap_ms?)))
     }
 }
 

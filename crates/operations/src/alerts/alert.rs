@@ -3,11 +3,23 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use vipd_data::status::Severity;
 use vipd_data::status::moves::Move;
-use vipd_formats::types::{Instant, named};
+use vipd_data::status::{Note, Severity};
+use vipd_formats::types::{Instant, Named as _, named};
 
 use super::concerns::Concern;
+use super::crash::Crash;
+
+/// What a hook is told in one call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Message {
+    /// Its text, its severity and its first group.
+    pub note: Note,
+    /// Its kind, for programs. Only `resolved` ends an incident.
+    pub kind: &'static str,
+    /// All groups that it is about.
+    pub groups: Vec<String>,
+}
 
 /// What an alert is about.
 #[derive(Debug)]
@@ -18,6 +30,7 @@ pub(super) enum News<'a> {
     Failover(&'a Move),
     /// The group has followed the primary of a database, for whatever reason that has changed.
     NewPrimary(&'a Move),
+    Crash(Crash<'a>),
     /// There is at least one concern.
     Warning(Vec<Concern>),
     /// A host serves after a time in which none did, and this one did not run.
@@ -35,9 +48,13 @@ pub(super) enum News<'a> {
     Resolved {
         after: Duration,
         outage: Duration,
+        /// The concerns that were told, and whose end was not.
+        ended: Vec<Concern>,
     },
     Flapping {
         alarms: usize,
+        /// What the last of them would have named.
+        cause: String,
     },
 }
 
@@ -47,7 +64,7 @@ impl News<'_> {
             Self::Down => Kind::Down,
             Self::Failover(_) | Self::NewPrimary(_) => Kind::Failover,
             Self::Repaired(_) => Kind::Repaired,
-            Self::CutOff | Self::Warning(_) => Kind::Warning,
+            Self::CutOff | Self::Crash(_) | Self::Warning(_) => Kind::Warning,
             Self::Served { .. } | Self::Restarted { is_calm: false } => Kind::Served,
             Self::Resolved { .. } | Self::Restarted { is_calm: true } | Self::Settled => {
                 Kind::Resolved
@@ -110,4 +127,17 @@ pub(super) struct Alert {
     pub(super) subjects: Vec<String>,
     /// The keys of all concerns that it is the first to tell, as far as this host knows.
     pub(super) covers: Vec<String>,
+}
+
+impl Alert {
+    /// Whether nothing is wrong with its group any more, on any host.
+    pub(super) fn is_all_clear(&self) -> bool {
+        self.kind == Kind::Resolved && self.severity == Severity::Info
+    }
+
+    /// See [`Message::kind`].
+    pub(super) fn kind_for_programs(&self) -> &'static str {
+        let ends_only_part = self.kind == Kind::Resolved && !self.is_all_clear();
+        if ends_only_part { Kind::Repaired } else { self.kind }.word()
+    }
 }

@@ -96,6 +96,12 @@ impl Concern {
         self.name.is_empty()
     }
 
+    /// Whether its host has vanished.
+    pub(super) fn is_of_lost_host(&self) -> bool {
+        let [_, lost] = of_lost_host(&self.host);
+        self.subject == lost
+    }
+
     pub(super) fn is_about(&self, poll: &Poll<'_>, problem: &Problem) -> bool {
         if poll.host_of(problem) != self.host {
             return false;

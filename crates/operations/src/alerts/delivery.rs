@@ -9,11 +9,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use vipd_data::event::notice::Notice;
 use vipd_data::message::Monitoring;
-use vipd_data::status::{Condition, Note, Severity, Status};
+use vipd_data::status::{Condition, Note, Status};
 use vipd_formats::types::{Instant, Named as _};
 use vipd_formats::wire::peer::fact::Fact;
 
-use super::alert::{Alert, Kind};
+use super::alert::{Alert, Kind, Message};
 use super::last_word::{LastWords, Word};
 use super::times::FLAP_WINDOW;
 use super::words;
@@ -142,7 +142,7 @@ impl Queue {
     }
 
     /// The message that this host should send now, if any.
-    pub(super) fn next(&mut self, hook: &str, status: &Status) -> Option<Note> {
+    pub(super) fn next(&mut self, hook: &str, status: &Status) -> Option<Message> {
         self.drop_needless(hook, status);
         self.notice_repair(hook, status);
 
@@ -162,12 +162,14 @@ impl Queue {
         }
 
         // One fault often hits several groups.
-        let is_alike =
-            |alert: &&Alert| alert.kind == first.kind && alert.raised_at < first.raised_at + SKEW;
+        let is_alike = |alert: &&Alert| {
+            (alert.kind, alert.is_all_clear()) == (first.kind, first.is_all_clear())
+                && alert.raised_at < first.raised_at + SKEW
+        };
         let batch: Vec<Alert> = self.waiting.iter().take_while(is_alike).cloned().collect();
-        let note = words::message(now, first, &batch[1..]);
+        let message = words::message(now, first, &batch[1..]);
         self.attempt = Some((now, batch));
-        Some(note)
+        Some(message)
     }
 
     fn drop_needless(&mut self, hook: &str, status: &Status) {
@@ -299,7 +301,7 @@ impl Queue {
 
         self.record_standing(alert);
 
-        let is_all_clear = alert.kind == Kind::Resolved && alert.severity == Severity::Info;
+        let is_all_clear = alert.is_all_clear();
         let word = if is_all_clear { Word::AllClear } else { Word::Alarm };
         self.last_words.record(now, &alert.group, word);
 

@@ -9,13 +9,14 @@ use vipd_data::status::moves::Move;
 use vipd_data::status::{Cause, Name, Role, Severity};
 use vipd_formats::types::Instant;
 use vipd_formats::wire::peer::fact::Fact;
-use vipd_formats::wire::peer::name_hash;
 
 use crate::rollout::witness::heard_nodes;
 use crate::verdict::{HostState, State};
 
 use super::alert::{Alert, Kind, News};
 use super::concerns::{self, Concern, TOGETHER, Urgency};
+use super::crash;
+use super::flapping::{self, Trouble};
 use super::lasting::LastingVerdict;
 use super::poll::Poll;
 use super::repairs::Repairs;
@@ -28,7 +29,7 @@ use super::words;
 const BOOT_TIME: Duration = Duration::from_mins(1);
 /// A host that learns of a move later than this was away, and leaves the alert to the others.
 const RECENT_MOVE: Duration = Duration::from_secs(15);
-/// How often an alarm may come within [`FLAP_WINDOW`] before the group flaps.
+/// How often an alarm about one trouble may come within [`FLAP_WINDOW`] before the group flaps.
 const REPEATS: usize = 2;
 /// The end of a warning is repeated until its notice has expired on the other hosts.
 const RETRACTION_POLLS: u8 = 6;
@@ -48,6 +49,9 @@ pub(super) struct Incident {
     new_since: Option<Instant>,
     /// Earlier moves are no news.
     moves_from: Instant,
+    /// The same for crashes of the holder's proxy.
+    #[serde(default)]
+    crashes_from: Instant,
     /// What is wrong now, and since when.
     concerns: Vec<(Concern, Instant)>,
     /// Since when nothing is wrong.
@@ -57,8 +61,14 @@ pub(super) struct Incident {
     /// For how many more polls the others are told that this host no longer has a warning.
     retraction_left: u8,
     open: Option<Open>,
-    /// The alarms within [`FLAP_WINDOW`], including those that were held back. Warnings have their subject.
-    alarms: Vec<((Kind, Option<u64>), Instant)>,
+    /// The alarms within [`FLAP_WINDOW`], including those that were held back.
+    alarms: Vec<(Trouble, Instant)>,
+    /// Those of their troubles that have come too often.
+    #[serde(default)]
+    repeated: Vec<Trouble>,
+    /// The cause of the last alarm about such a trouble.
+    #[serde(default)]
+    repeated_cause: String,
     /// When the next summary is due, while the group flaps.
     summary_at: Option<Instant>,
     /// Whether the alert DOWN was sent for the outage that is under way.
@@ -91,6 +101,9 @@ struct Open {
     outage: Duration,
     /// The keys of the concerns that an alarm has covered.
     told: BTreeSet<String>,
+    /// Those of them whose alarm was held back, so that nobody waits for their end.
+    #[serde(default)]
+    held_back: BTreeSet<String>,
     repairs: Repairs,
     /// When an outage last ended. The alert for that also stands for what ends with it.
     served_at: Option<Instant>,
@@ -101,6 +114,7 @@ impl Incident {
         Self {
             new_since: Some(now),
             moves_from: now,
+            crashes_from: now,
             start: Start::AwaitsHolder,
             ..Self::default()
         }
@@ -112,6 +126,7 @@ impl Incident {
             self.moves_from = poll.now;
         }
         self.alarms.retain(|(_, at)| poll.now < *at + FLAP_WINDOW);
+        self.repeated.retain(|trouble| self.alarms.iter().any(|(alarm, _)| alarm == trouble));
         self.has_failed_in_service = poll
             .failing_checks()
             .any(|check| poll.has_failed_in_service || check.severity >= Severity::Warn);
@@ -124,6 +139,7 @@ impl Incident {
 
         let mut untold: Vec<_> = self.concerns.iter().map(|(concern, _)| concern.clone()).collect();
         untold.retain(|concern| !self.was_told(concern));
+        let told = self.open.as_ref().map(|open| open.told.clone()).unwrap_or_default();
 
         let found = match (poll.sight(), verdict.down_since()) {
             (Sight::Blind, _) => self.while_blind(poll, verdict),
@@ -133,7 +149,7 @@ impl Incident {
             (Sight::Clear, None) if poll.group.state == State::NotServed => None,
             (Sight::Clear, None) => self.while_served(poll, verdict),
         };
-        let found = found.and_then(|(news, since)| Some((self.damp(poll, news)?, since)));
+        let found = found.and_then(|(news, since)| Some((self.damp(poll, news, told)?, since)));
         let (news, since) =
             found.or_else(|| self.long_outage(poll, verdict)).or_else(|| self.summary(poll.now))?;
 
@@ -269,6 +285,7 @@ impl Incident {
             }
         }
         open.repairs.update(poll, &self.concerns);
+        open.held_back.retain(|key| open.told.contains(key));
     }
 
     fn was_told(&self, concern: &Concern) -> bool {
@@ -350,6 +367,7 @@ impl Incident {
 
         if let Some(open) = self.open.as_mut().filter(|open| open.is_down) {
             let (outage, alarm) = (verdict.last_outage(), open.last_alarm);
+            self.crashes_from = now;
             open.is_down = false;
             open.outage += outage;
             open.served_at = Some(now);
@@ -368,6 +386,11 @@ impl Incident {
 
         if let Some(moved) = moved {
             return self.after_failover(poll, moved);
+        }
+        if let Some(crash) = crash::due(poll, self.crashes_from) {
+            self.crashes_from = now;
+            self.raise(now, crash.at);
+            return Some((News::Crash(crash), crash.at));
         }
         if let Some(warning) = self.due_warning(now) {
             return Some(warning);
@@ -395,11 +418,16 @@ impl Incident {
         }
 
         let open = self.open.as_mut()?;
-        let (ended, since) = open.repairs.take_due(now)?;
+        let (mut ended, since) = open.repairs.take_due(now)?;
         for concern in &ended {
             open.told.remove(&concern.key());
         }
-        (!flaps).then_some((News::Repaired(ended), since))
+
+        // The all-clear may then be far off, and whoever has heard of a lost host must not search for it.
+        if flaps {
+            ended.retain(|one| one.is_of_lost_host() && !open.held_back.contains(&one.key()));
+        }
+        (!ended.is_empty()).then_some((News::Repaired(ended), since))
     }
 
     fn is_new(&self, poll: &Poll<'_>, moved: &Move) -> bool {
@@ -476,40 +504,69 @@ impl Incident {
     }
 
     fn resolve(&mut self) -> Option<(News<'static>, Instant)> {
-        let Open { since, last_alarm, outage, .. } = self.open.take()?;
+        let Open { since, last_alarm, outage, repairs, .. } = self.open.take()?;
         let after = self.calm_since?.since(since);
-        Some((News::Resolved { after, outage }, last_alarm))
+        Some((News::Resolved { after, outage, ended: repairs.into_concerns() }, last_alarm))
     }
 
-    /// Holds back an alarm that keeps repeating, and the end of an outage that nobody has heard of.
-    fn damp<'a>(&mut self, poll: &Poll<'_>, news: News<'a>) -> Option<News<'a>> {
-        let now = poll.now;
-        let alarm = match &news {
-            News::Served { .. } => return self.end_outage().then_some(news),
-            News::Resolved { .. } | News::Restarted { .. } => {
-                self.end_outage();
-                return Some(news);
+    /// Holds back an alarm that keeps repeating, and the end of an outage that nobody has heard of. `told` has
+    /// the keys of the concerns that were told before this news.
+    fn damp<'a>(
+        &mut self,
+        poll: &Poll<'_>,
+        news: News<'a>,
+        told: BTreeSet<String>,
+    ) -> Option<News<'a>> {
+        if matches!(news.kind(), Kind::Served | Kind::Resolved) {
+            let was_heard_of = self.end_outage();
+            if !was_heard_of && matches!(news, News::Served { .. }) {
+                self.hold_back(&news, told);
+                return None;
             }
-            News::NewPrimary(_) | News::Repaired(_) | News::Settled | News::Flapping { .. } => {
-                return Some(news);
-            }
-            // Typos must not use up the warnings for a host.
-            News::Warning(_) if poll.group.new_failing_check.is_some() => return Some(news),
-            News::Down | News::CutOff | News::Failover(_) => (news.kind(), None),
-            News::Warning(all) => (Kind::Warning, Some(name_hash(&all[0].key()))),
-        };
-        let repeats =
-            self.alarms.iter().filter(|(earlier, _)| *earlier == alarm).count() >= REPEATS;
-        self.alarms.push((alarm, now));
+        }
 
-        if !repeats {
+        let Some(trouble) = flapping::trouble(poll, &news) else { return Some(news) };
+        let earlier = self.alarms.iter().filter(|(alarm, _)| *alarm == trouble).count();
+        self.alarms.push((trouble, poll.now));
+        if earlier < REPEATS {
             return Some(news);
         }
+
+        if !self.repeated.contains(&trouble) {
+            self.repeated.push(trouble);
+        }
+        self.repeated_cause = words::repeated_cause(poll, &news);
         if self.summary_at.is_some() {
+            self.hold_back(&news, told);
             return None;
         }
+        Some(self.flapping(poll.now))
+    }
+
+    /// Nobody hears this news, so whatever else it would have covered is still to be told.
+    fn hold_back(&mut self, news: &News<'_>, told: BTreeSet<String>) {
+        let Some(open) = &mut self.open else { return };
+        open.told = told;
+
+        let News::Warning(all) = news else { return };
+        let is_same = |one: &&Concern| one.host == all[0].host && one.name == all[0].name;
+        for concern in self.concerns.iter().map(|(concern, _)| concern).filter(is_same) {
+            if open.told.insert(concern.key()) {
+                open.held_back.insert(concern.key());
+            }
+        }
+    }
+
+    /// Says what keeps coming back, and begins the time until the next summary.
+    fn flapping(&mut self, now: Instant) -> News<'static> {
         self.summary_at = Some(now + FLAP_WINDOW);
-        Some(News::Flapping { alarms: self.alarms.len() })
+        if let Some(open) = &mut self.open {
+            // The alert quotes what is wrong now.
+            open.held_back.clear();
+        }
+
+        let alarms = self.alarms.iter().filter(|(alarm, _)| self.repeated.contains(alarm)).count();
+        News::Flapping { alarms, cause: self.repeated_cause.clone() }
     }
 
     /// Returns whether people have heard of the outage.
@@ -542,7 +599,7 @@ impl Incident {
     /// The summary of a group that flaps, if one is due.
     fn summary(&mut self, now: Instant) -> Option<(News<'static>, Instant)> {
         let due = self.summary_at.take_if(|at| now >= *at)?;
-        if self.alarms.is_empty() {
+        if self.repeated.is_empty() {
             // What is still wrong is reported as usual, and so is the end of the incident.
             let open = self.open.as_mut()?;
             open.told.clear();
@@ -550,8 +607,7 @@ impl Incident {
             return None;
         }
 
-        self.summary_at = Some(now + FLAP_WINDOW);
-        Some((News::Flapping { alarms: self.alarms.len() }, due))
+        Some((self.flapping(now), due))
     }
 }
 

@@ -12,7 +12,9 @@
 //! | `sight` | whether this host has the evidence to speak of clients |
 //! | `lasting` | which changes of a verdict last |
 //! | `concerns` | what is worth a warning, and after what time |
-//! | `alert`, `words` | what an alert is about, and what it says |
+//! | `crash` | whether the holder's proxy has crashed and cut its clients |
+//! | `alert`, `layout`, `words` | what an alert is about, how long it may be, and what it says |
+//! | `flapping` | which alarms are the same trouble again |
 //! | `repairs` | which concerns have ended beside others |
 //! | `start` | whether vipd has started during an outage |
 //! | `incident` | which alerts a group raises |
@@ -20,15 +22,20 @@
 //! | `delivery` | the queue of a hook, and which host sends |
 //! | `devices` | which nodes could not be fenced |
 //! | `faults` | the faults of this host that every host shows |
+//! | `peers` | the further warnings of the other hosts |
 
 mod alert;
 mod concerns;
+mod crash;
 mod delivery;
 mod devices;
 mod faults;
+mod flapping;
 mod incident;
 mod last_word;
 mod lasting;
+mod layout;
+mod peers;
 mod poll;
 mod repairs;
 mod sight;
@@ -44,7 +51,7 @@ use serde::{Deserialize, Serialize};
 use vipd_data::event::Flaws;
 use vipd_data::event::notice::Notice;
 use vipd_data::message::row::About;
-use vipd_data::status::{Name, Note, Severity, Status};
+use vipd_data::status::{Condition, Name, Note, Role, Severity, Status};
 use vipd_formats::config::{Config, Hook, HookKind};
 use vipd_formats::types::{Family, Instant};
 use vipd_formats::wire::peer::fact::Fact;
@@ -56,8 +63,10 @@ use delivery::Queue;
 use faults::DefaultRoutes;
 use incident::Incident;
 use lasting::LastingVerdict;
+use peers::PeerWarnings;
 use poll::Poll;
 
+pub use alert::Message;
 pub use times::INTERVAL;
 
 /// A new file has reached all hosts after this time, also if they are busy.
@@ -74,6 +83,8 @@ pub struct Monitor {
     queues: BTreeMap<String, Queue>,
     #[serde(skip)]
     routes: DefaultRoutes,
+    #[serde(skip)]
+    peer_warnings: PeerWarnings,
     #[serde(skip)]
     published: Vec<Notice>,
     #[serde(skip)]
@@ -93,7 +104,7 @@ pub struct Orders {
     /// Events for the journal and the history.
     pub events: Vec<Note>,
     /// Alerts to deliver. Each is answered by [`Monitor::finish_delivery`].
-    pub deliveries: Vec<(Hook, Note)>,
+    pub deliveries: Vec<(Hook, Message)>,
 }
 
 impl Monitor {
@@ -114,6 +125,7 @@ impl Monitor {
         if self.needs_devices {
             devices::complete(status);
         }
+        self.peer_warnings.complete(status);
     }
 
     /// Looks at a [complete](Self::complete) status. `hooks` are those that this host may call.
@@ -132,13 +144,12 @@ impl Monitor {
             orders.flaws = Some(flaws);
         }
 
-        // When an alert arrives, it is no longer true that alerts do not.
-        let for_alerts = without_undelivered(status);
+        let for_alerts = summary_for_alerts(status);
         let for_alerts = for_alerts.as_ref().unwrap_or(&summary);
 
         let is_starting = Summary::is_starting(status);
         let (mut alerts, mut all_clears) = (Vec::new(), Vec::new());
-        let mut notices = faults::notices(status);
+        let mut notices = Vec::new();
         let mut warnings = Vec::new();
         let mut before = std::mem::take(&mut self.groups);
         for (place, (group, details)) in summary.groups.iter().zip(&status.groups).enumerate() {
@@ -193,11 +204,32 @@ impl Monitor {
         notices.extend(warnings);
         notices.extend(self.queues.iter().flat_map(|(hook, queue)| queue.standing(hook)));
 
-        if notices != self.published {
-            self.published.clone_from(&notices);
-            orders.publish = Some(notices);
-        }
+        let shown = self.peer_warnings.update(status, for_alerts);
+        orders.publish = self.notices_to_publish(status, notices, shown);
         orders
+    }
+
+    /// Adds the faults of this host to its notices `for_alerts` and to the warnings that the others show.
+    /// Returns them if they are to be sent.
+    fn notices_to_publish(
+        &mut self,
+        status: &Status,
+        for_alerts: Vec<Notice>,
+        shown: Vec<Notice>,
+    ) -> Option<Vec<Notice>> {
+        // No node may wait for the alerts of a witness, which speaks only if it hears none of them.
+        let is_witness = status.groups.iter().any(|group| group.role == Role::VotesOnly);
+        let for_alerts = if is_witness { Vec::new() } else { for_alerts };
+        let all = [faults::notices(status), for_alerts, shown].concat();
+
+        // A node repeats its notices with its reports, but a witness sends none. It always has one notice,
+        // which says whether it has a fault.
+        let must_repeat = is_witness && all.len() > 1;
+        if all == self.published && !must_repeat {
+            return None;
+        }
+        self.published.clone_from(&all);
+        Some(all)
     }
 
     /// Returns the messages to send now.
@@ -207,7 +239,7 @@ impl Monitor {
         status: &Status,
         alerts: &[Alert],
         all_clears: &[Alert],
-    ) -> Vec<(Hook, Note)> {
+    ) -> Vec<(Hook, Message)> {
         let mut deliveries = Vec::new();
         let mut before = std::mem::take(&mut self.queues);
         for hook in hooks.iter().filter(|hook| hook.gets_alerts()) {
@@ -222,7 +254,7 @@ impl Monitor {
                 queue.add_all_clear(alert);
             }
 
-            deliveries.extend(queue.next(&hook.name, status).map(|note| (hook.clone(), note)));
+            deliveries.extend(queue.next(&hook.name, status).map(|one| (hook.clone(), one)));
             for group in queue.unsent_summaries.drain(..) {
                 self.groups.entry(group).and_modify(|(_, incident)| incident.end_flapping());
             }
@@ -233,7 +265,12 @@ impl Monitor {
 
     /// Looks at the status with which vipd has stopped. Returns the messages of the last node to go, which
     /// get one attempt within [`LAST_WORDS_TIME`].
-    pub fn last_look(&self, config: &Config, hooks: &[Hook], status: &Status) -> Vec<(Hook, Note)> {
+    pub fn last_look(
+        &self,
+        config: &Config,
+        hooks: &[Hook],
+        status: &Status,
+    ) -> Vec<(Hook, Message)> {
         if is_removed(status) {
             return Vec::new();
         }
@@ -291,16 +328,22 @@ fn is_removed(status: &Status) -> bool {
     status.conditions.iter().any(|condition| condition.name == Name::HostRemoved)
 }
 
-/// The summary without the warnings about undelivered alerts, if there are any.
-fn without_undelivered(status: &Status) -> Option<Summary> {
-    status.conditions.iter().find(|condition| condition.name == Name::AlertUndelivered)?;
+/// The summary without the warnings that alerts must ignore, if there are any. When an alert arrives, it is
+/// no longer true that alerts do not, and each host alerts its own warnings.
+fn summary_for_alerts(status: &Status) -> Option<Summary> {
+    let is_ignored = |one: &Condition| matches!(one.name, Name::AlertUndelivered | Name::PeerWarns);
+    let of_groups = status.groups.iter().flat_map(|group| &group.conditions);
+    status.conditions.iter().chain(of_groups).find(|condition| is_ignored(condition))?;
 
     let mut status = status.clone();
-    status.conditions.retain(|condition| condition.name != Name::AlertUndelivered);
+    let of_groups = status.groups.iter_mut().map(|group| &mut group.conditions);
+    for conditions in of_groups.chain([&mut status.conditions]) {
+        conditions.retain(|condition| !is_ignored(condition));
+    }
     Summary::new(&status, Timestamp::UNIX_EPOCH, None)
 }
 
 /// An alert with which an operator can test a hook.
-pub fn test_alert(now: Instant, node: &str, group: &str) -> Note {
+pub fn test_alert(now: Instant, node: &str, group: &str) -> Message {
     words::test(now, node, group)
 }

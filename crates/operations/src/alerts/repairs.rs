@@ -43,6 +43,10 @@ impl Repairs {
         self.0.iter().any(|repair| repair.concern.key() == key)
     }
 
+    pub(super) fn into_concerns(self) -> Vec<Concern> {
+        self.0.into_iter().map(|repair| repair.concern).collect()
+    }
+
     /// Takes what is wrong now, and since when.
     pub(super) fn update(&mut self, poll: &Poll<'_>, standing: &[(Concern, Instant)]) {
         self.0.retain(|repair| standing.iter().all(|(now, _)| now.key() != repair.concern.key()));

@@ -4,15 +4,18 @@ use std::time::Duration;
 
 use vipd_data::event::drain::DrainPhase;
 use vipd_data::message::duration::format_duration;
+use vipd_data::message::headline as first_sentence;
 use vipd_data::status::moves::Move;
 use vipd_data::status::{AddressAnswer, Cause, Name, Note, Severity};
 use vipd_formats::types::Instant;
 
-use crate::verdict::{HostState, Problem, State};
+use crate::verdict::{Group, HostState, Problem, State};
 
-use super::alert::{Alert, Kind, News};
+use super::alert::{Alert, Kind, Message, News};
 use super::concerns::Concern;
+use super::crash::Crash;
 use super::lasting::Change;
+use super::layout::{LONGEST_CAUSE, LONGEST_SUBJECT, Paragraphs, shorten};
 use super::poll::Poll;
 use super::sight::Sight;
 use super::times::LONG_OUTAGE;
@@ -35,20 +38,18 @@ fn note(at: Instant, kind: Name, severity: Severity, group: &str, text: String) 
     Note { at, severity, group: Some(group.to_owned()), kind, text, about: None, moved: None }
 }
 
-/// The verdict as `vipctl status` shows it.
-fn headline(poll: &Poll<'_>, label: &str) -> String {
-    match poll.group.outlook.as_str() {
-        "" => format!("{label}: {}", poll.group.verdict),
-        outlook => format!("{label}: {}. {outlook}", poll.group.verdict),
-    }
-}
-
 pub(super) fn event(poll: &Poll<'_>, change: Change) -> Note {
-    let state = poll.group.state;
-    let mut text = headline(poll, state.word());
+    let Group { state, verdict, outlook, name, .. } = poll.group;
+    let mut text = format!("{}: {verdict}", state.word());
+    if !outlook.is_empty() {
+        text.extend([". ", outlook]);
+    }
     text.extend(change.outage.map(|time| format!(". It was DOWN for about {}", seconds(time))));
-    text.extend(poll.problems().next().map(|problem| format!(". Cause: {}", problem.text)));
-    note(poll.now, Name::Verdict, severity(state), &poll.group.name, text)
+
+    let cause = poll.problems().next().map(Problem::first_sentence);
+    let cause = cause.filter(|cause| !text.contains(cause));
+    text.extend(cause.map(|cause| format!(". Cause: {cause}")));
+    note(poll.now, Name::Verdict, severity(*state), name, text)
 }
 
 /// The monitor looks once a second, so it knows no fractions.
@@ -68,10 +69,57 @@ pub(super) fn alert(
 ) -> Alert {
     let (node, is_blind) = (&poll.status.node, poll.sight() == Sight::Blind);
     let state = if is_blind { State::Warning } else { poll.group.state };
-    // The first sentence becomes the subject of a mail.
-    let (label, least) = match news {
+    let (label, least) = label(poll, news, state);
+    let problems = problems(poll, news, covered);
+
+    let headline = if is_blind {
+        blind_headline(poll, &label)
+    } else {
+        headline(poll, news, &label, &problems)
+    };
+    let mut paragraphs = Paragraphs::default();
+    paragraphs.push(&headline);
+    if let Some(text) = what_happened(poll, news) {
+        paragraphs.push(&text);
+    }
+    quote(poll, &problems, &headline, &mut paragraphs);
+
+    let mut further = Vec::new();
+    if state == State::Warning && problems.is_empty() {
+        further.extend(unready_hosts(poll, &headline));
+    }
+    if matches!(news.kind(), Kind::Served | Kind::Repaired) && poll.problems().next().is_none() {
+        let distant = poll.distant_warnings().take(MAX_PROBLEMS);
+        further.extend(distant.map(|(host, what)| format!("{host} still reports: {what}")));
+    }
+    for text in further {
+        paragraphs.offer(&text);
+    }
+    if severity(state).max(least) > Severity::Info {
+        paragraphs.push(&format!("For more, run `vipctl status` and `vipctl events` on {node}"));
+    }
+
+    let (headline, details) = paragraphs.split();
+    Alert {
+        group: poll.group.name.clone(),
+        kind: news.kind(),
+        severity: severity(state).max(least),
+        headline,
+        details,
+        raised_at: poll.now,
+        since,
+        was_cut_off: poll.summary.is_cut_off(),
+        subjects: subjects(news),
+        covers: covered.iter().map(Concern::key).collect(),
+    }
+}
+
+/// The first words of an alert, and the least severity that goes with them.
+fn label(poll: &Poll<'_>, news: &News<'_>, state: State) -> (String, Severity) {
+    match news {
         News::Failover(_) | News::NewPrimary(_) => ("FAILOVER".to_owned(), Severity::Warn),
         News::Flapping { .. } => (format!("FLAPPING, now {}", state.word()), Severity::Warn),
+        News::Crash(crash) => (format!("WARNING, look at {}", crash.host), Severity::Warn),
         News::Warning(all) => {
             (format!("WARNING, look at {}", suspect(poll, &all[0])), Severity::Warn)
         }
@@ -82,34 +130,112 @@ pub(super) fn alert(
         News::Down | News::CutOff | News::Resolved { .. } | News::Settled => {
             (state.word().to_owned(), Severity::Info)
         }
-    };
-
-    let problems = problems(poll, news, covered);
-    let mut paragraphs = Vec::from_iter(what_happened(poll, news));
-    paragraphs.extend(problems.iter().map(|problem| format!("{node} reports: {}.", problem.text)));
-    if state == State::Warning && problems.is_empty() {
-        paragraphs.extend(unready_hosts(poll));
     }
-    if matches!(news.kind(), Kind::Served | Kind::Repaired) && poll.problems().next().is_none() {
-        for (host, what) in poll.distant_warnings().take(MAX_PROBLEMS) {
-            paragraphs.push(format!("{host} still reports: {}.", what.trim_end_matches('.')));
+}
+
+/// The first paragraph: the cause, and the verdict as `vipctl status` shows it. Its first sentence becomes
+/// the subject of a mail.
+fn headline(poll: &Poll<'_>, news: &News<'_>, label: &str, problems: &[&Problem]) -> String {
+    let Group { verdict, outlook, .. } = poll.group;
+    let (verdict, advice) = verdict.split_once(". ").unwrap_or((verdict, ""));
+
+    let cause = cause(poll, news).filter(|cause| !says(poll, verdict, cause));
+    let subject = match cause.map(|cause| shorten(first_sentence(&cause), LONGEST_CAUSE)) {
+        None => format!("{label}: {verdict}"),
+        Some(cause) if matches!(news, News::Down) => format!("{label}: {verdict}; {cause}"),
+        Some(cause) => format!("{label}: {cause}; {verdict}"),
+    };
+    let subject = shorten(&subject, LONGEST_SUBJECT);
+
+    let is_said = |reason: &str| {
+        says(poll, &subject, reason) || problems.iter().any(|problem| problem.text.contains(reason))
+    };
+    let without_reason = outlook.split_once(", because ").filter(|(_, reason)| is_said(reason));
+    let outlook = without_reason.map_or(outlook.as_str(), |(start, _)| start);
+
+    let sentences = [&subject, advice, outlook].into_iter().filter(|text| !text.is_empty());
+    sentences.collect::<Vec<_>>().join(". ")
+}
+
+/// What an alert is sent for, unless that is the verdict itself.
+fn cause(poll: &Poll<'_>, news: &News<'_>) -> Option<String> {
+    let of_problem = |problem: &Problem| first_sentence(&with_name(poll, problem)).to_owned();
+    Some(match news {
+        News::Down if poll.group.holder.is_none() => {
+            let is_cause = |problem: &&Problem| problem.name != Name::NobodyServes.as_str();
+            of_problem(poll.problems().find(is_cause).or_else(|| poll.problems().next())?)
+        }
+        News::Failover(moved) => moved.why(),
+        News::NewPrimary(Move { to, from, .. }) => {
+            format!("the primary is now on {to} instead of {}", old_primary(from.as_deref()))
+        }
+        News::Crash(Crash { host, how, .. }) => {
+            let proxy = poll.details.proxy.as_ref().map_or("the proxy", |proxy| &proxy.what);
+            format!("{proxy} has failed on {host} ({how})")
+        }
+        News::Warning(all) => {
+            let keeps_failing = |problem: &&Problem| {
+                poll.host_of(problem) == all[0].host && problem.includes(&Name::KeepsFailing)
+            };
+            let problem = poll.problems().find(|problem| all[0].is_about(poll, problem));
+            let problem = problem.or_else(|| poll.problems().find(keeps_failing));
+            problem.map_or_else(|| all[0].what.clone(), of_problem)
+        }
+        News::Repaired(ended) | News::Resolved { ended, .. } => {
+            repaired(poll, ended).into_iter().next()?
+        }
+        News::Flapping { cause, .. } if !cause.is_empty() => format!("again and again, {cause}"),
+        News::Down
+        | News::CutOff
+        | News::Flapping { .. }
+        | News::Restarted { .. }
+        | News::Served { .. }
+        | News::Settled => return None,
+    })
+}
+
+/// The cause of an alarm that has come too often. A summary names it also when the verdict has changed.
+pub(super) fn repeated_cause(poll: &Poll<'_>, news: &News<'_>) -> String {
+    let cause = match (news, &poll.group.failing_check) {
+        (News::CutOff, _) => format!("{} is cut off", poll.status.node),
+        (News::Down, Some(check)) => format!("check {check} fails"),
+        _ => cause(poll, news).unwrap_or_else(|| "clients are not served".to_owned()),
+    };
+    shorten(&cause, LONGEST_CAUSE)
+}
+
+/// The text of a problem, for a reader who does not know which host has sent it.
+fn with_name(poll: &Poll<'_>, problem: &Problem) -> String {
+    if problem.host.is_some() {
+        return problem.text.clone();
+    }
+    let node = &poll.status.node;
+    problem.text.replace("this host", node).replace("This host", node)
+}
+
+/// Whether a text has these words, with or without the name of this host.
+fn says(poll: &Poll<'_>, text: &str, words: &str) -> bool {
+    let named = |text: &str| text.replace("this host", &poll.status.node);
+    named(text).contains(&named(words))
+}
+
+/// Adds the problems without what the headline has said. Those that have no room are named, or else counted.
+fn quote(poll: &Poll<'_>, problems: &[&Problem], headline: &str, paragraphs: &mut Paragraphs) {
+    let reported = |text: &str| format!("{} reports: {text}", poll.status.node);
+
+    let mut left_out = 0;
+    for problem in problems {
+        if !says(poll, headline, problem.first_sentence()) {
+            let is_quoted = paragraphs.offer(&reported(&problem.text))
+                || paragraphs.offer(&reported(&shorten(problem.first_sentence(), LONGEST_CAUSE)));
+            left_out += usize::from(!is_quoted);
+        } else if let Some((_, advice)) = with_name(poll, problem).split_once(". ") {
+            paragraphs.offer(advice);
         }
     }
-    if severity(state).max(least) > Severity::Info {
-        paragraphs.push(format!("For more, run `vipctl status` and `vipctl events` on {node}."));
-    }
 
-    Alert {
-        group: poll.group.name.clone(),
-        kind: news.kind(),
-        severity: severity(state).max(least),
-        headline: if is_blind { blind_headline(poll, &label) } else { headline(poll, &label) },
-        details: paragraphs.join("\n\n"),
-        raised_at: poll.now,
-        since,
-        was_cut_off: poll.summary.is_cut_off(),
-        subjects: subjects(news),
-        covers: covered.iter().map(Concern::key).collect(),
+    if left_out > 0 {
+        paragraphs.push(&format!("Further problems: {left_out}"));
     }
 }
 
@@ -151,49 +277,70 @@ fn problems<'a>(poll: &Poll<'a>, news: &News<'_>, covered: &[Concern]) -> Vec<&'
 }
 
 /// Where the cause of a concern probably is.
-fn suspect<'a>(poll: &Poll<'_>, concern: &'a Concern) -> &'a str {
+fn suspect(poll: &Poll<'_>, concern: &Concern) -> String {
     // A backup has no clients, so its proxy lets a check wait only for what is behind it.
     let waiting = poll.problems().filter(|problem| problem.name == Name::ClientsWaiting.as_str());
     if concern.name == Name::ClientsWaiting.as_str() && waiting.count() > 1 {
-        return "the servers behind the proxy";
+        return "the servers behind the proxy".to_owned();
     }
-    &concern.host
+    if concern.name == Name::BackendDown.as_str() {
+        return format!("the servers behind {}", concern.host);
+    }
+    concern.host.clone()
 }
 
-/// The end of some concerns.
-fn repaired(poll: &Poll<'_>, ended: &[Concern]) -> String {
+/// The end of some concerns, as sentences without their full stops. Hosts that were lost come first.
+fn repaired(poll: &Poll<'_>, ended: &[Concern]) -> Vec<String> {
+    let was_lost = |host: &str| ended.iter().any(|one| one.host == host && one.is_of_lost_host());
+    let mut ended: Vec<_> = ended.iter().collect();
+    ended.sort_by_key(|concern| !concern.is_of_lost_host());
+
     let mut sentences = Vec::new();
     for concern in ended {
-        let mut hosts = poll.summary.hosts.iter();
-        let state = hosts.find(|host| host.name == concern.host).map(|host| host.state);
+        let Concern { host, what, .. } = concern;
+        let state = poll.summary.hosts.iter().find(|one| one.name == *host).map(|one| one.state);
         let sentence = match state {
             _ if !concern.is_of_whole_host() => {
-                format!("{} no longer reports: {}.", poll.status.node, concern.what)
+                format!("{} no longer reports: {what}", poll.status.node)
             }
-            None => format!("{} has left the cluster.", concern.host),
-            Some(state) if state.seems_well() => format!("{} is back, and ready.", concern.host),
+            None => format!("{host} has left the cluster"),
             Some(HostState::Standby | HostState::Banned | HostState::Maintenance) => {
-                format!("{} answers, and an operator keeps it from serving.", concern.host)
+                format!("{host} answers, and an operator keeps it from serving")
             }
-            Some(_) => format!("{} is back, but not ready to take over.", concern.host),
+            Some(state) => match (was_lost(host), state.seems_well()) {
+                (true, true) => format!("{host} is back, and ready"),
+                (true, false) => format!("{host} is back, but not ready to take over"),
+                (false, true) => format!("{host} is ready again"),
+                (false, false) => format!("{host} answers, but is not ready to take over"),
+            },
         };
         if !sentences.contains(&sentence) {
             sentences.push(sentence);
         }
     }
-    sentences.join(" ")
+    sentences
+}
+
+/// Those of them that the headline does not have.
+fn further_repairs(poll: &Poll<'_>, ended: &[Concern]) -> Vec<String> {
+    repaired(poll, ended).into_iter().skip(1).collect()
+}
+
+fn old_primary(from: Option<&str>) -> &str {
+    from.unwrap_or("the old primary")
 }
 
 fn failover(poll: &Poll<'_>, moved: &Move) -> String {
     // Only a holder that has merely lost points leaves in this way.
     let drain = poll.details.drain.as_ref().filter(|_| moved.cause == Cause::Health);
-    let effect = match drain.filter(|drain| Some(&drain.node) == moved.from.as_ref()) {
+    let mut effect = match drain.filter(|drain| Some(&drain.node) == moved.from.as_ref()) {
         Some(drain) if !drain.is_over() || drain.phase == DrainPhase::Finished => {
             format!("The move is graceful: {} finishes its open connections", drain.node)
         }
         _ => "Clients had to reconnect".to_owned(),
     };
-    format!("The address is {}. {effect}.", moved.words())
+    effect.extend(moved.gap_words().map(|gap| format!("; {gap}")));
+    effect
 }
 
 fn blind_headline(poll: &Poll<'_>, label: &str) -> String {
@@ -249,10 +396,11 @@ pub(super) fn last(poll: &Poll<'_>) -> Alert {
     }
 }
 
-/// The reason for a warning that no problem explains.
-fn unready_hosts<'a>(poll: &Poll<'a>) -> impl Iterator<Item = String> + use<'a> {
+/// The reason for a warning that neither a problem nor the headline explains.
+fn unready_hosts(poll: &Poll<'_>, headline: &str) -> Vec<String> {
     let unready = poll.summary.hosts.iter().filter(|host| !host.state.seems_well());
-    unready.map(|host| format!("{} is not ready to take over at the moment.", host.name))
+    let unnamed = unready.filter(|host| !headline.contains(&format!(" {} ", host.name)));
+    unnamed.map(|host| format!("{} is not ready to take over at the moment", host.name)).collect()
 }
 
 /// What clients notice, unless the verdict or the first problem says that.
@@ -264,23 +412,23 @@ fn what_happened(poll: &Poll<'_>, news: &News<'_>) -> Option<String> {
         News::Down if poll.group.holder.is_none() => "Clients get no answer.".to_owned(),
         News::Down | News::Warning(_) => return None,
         News::CutOff => guess(poll),
-        News::Restarted { .. } => {
-            "Clients are served again, after a time in which no host served them.".to_owned()
-        }
+        News::Restarted { .. } => "For some time, no host had served the clients.".to_owned(),
         News::Settled => "All is well again.".to_owned(),
         News::Failover(moved) => failover(poll, moved),
-        News::NewPrimary(Move { to, from, .. }) => {
-            let from = from.as_deref().unwrap_or("the old primary");
-            format!(
-                "The primary is now on {to} instead of {from}, and the address has followed it. Clients had \
-                 to reconnect. Unless somebody has ordered a switchover, look at the database on {from}."
-            )
+        News::NewPrimary(Move { from, .. }) => format!(
+            "The address has followed the primary, and clients had to reconnect. Unless somebody has \
+             ordered a switchover, look at the database on {}.",
+            old_primary(from.as_deref())
+        ),
+        News::Crash(Crash { host, .. }) => format!(
+            "Its clients had to reconnect. vipd has restarted it, and moves the address if it keeps \
+             failing. Read its log on {host} to see the reason."
+        ),
+        News::Repaired(ref ended) => {
+            return Some(further_repairs(poll, ended).join(". ")).filter(|text| !text.is_empty());
         }
-        News::Repaired(ref ended) => repaired(poll, ended),
-        News::Served { outage } => {
-            format!("Clients are served again. The address was DOWN for about {}.", seconds(outage))
-        }
-        News::Resolved { after, outage } => {
+        News::Served { outage } => format!("The address was DOWN for about {}.", seconds(outage)),
+        News::Resolved { after, outage, ref ended } => {
             let what = if poll.group.state == State::Ok {
                 "All is well again"
             } else {
@@ -288,41 +436,56 @@ fn what_happened(poll: &Poll<'_>, news: &News<'_>) -> Option<String> {
             };
             // An outage may have begun before this host noticed the trouble.
             let mut text = format!("{what}, after {}.", seconds(after.max(outage)));
+            let lost: Vec<_> = ended.iter().filter(|one| one.is_of_lost_host()).cloned().collect();
+            text.extend(further_repairs(poll, &lost).iter().map(|back| format!(" {back}.")));
             if !outage.is_zero() {
                 text.extend([" The address was DOWN for about ", &seconds(outage), "."]);
             }
             text
         }
-        News::Flapping { alarms } => format!(
-            "The same trouble keeps coming back. Alarms in the last ten minutes: {alarms}. Until that stops, \
-             vipd reports it once in ten minutes, and an outage when it has lasted {}.",
+        News::Flapping { alarms, .. } => format!(
+            "Such alarms in the last ten minutes: {alarms}. Until they stop, vipd sums them up once in ten \
+             minutes. It still reports any other trouble, and an outage when it has lasted {}.",
             seconds(LONG_OUTAGE)
         ),
     })
 }
 
 /// One message for an alert, and for those of the same kind that other groups have raised with it.
-pub(super) fn message(now: Instant, first: &Alert, others: &[Alert]) -> Note {
-    let mut paragraphs = vec![format!("{}.", first.headline), first.details.clone()];
-    paragraphs
-        .extend(others.iter().take(MAX_GROUPS).map(|other| format!("Also {}.", other.headline)));
-    if others.len() > MAX_GROUPS {
-        paragraphs.push(format!("The same goes for {} more groups.", others.len() - MAX_GROUPS));
+pub(super) fn message(now: Instant, first: &Alert, others: &[Alert]) -> Message {
+    let mut paragraphs = Paragraphs::join(&first.headline, &first.details);
+
+    let also = others
+        .iter()
+        .take(MAX_GROUPS)
+        .map(|other| format!("Also {}", first_sentence(&other.headline)));
+    let named = also.take_while(|text| paragraphs.offer(text)).count();
+    if others.len() > named {
+        paragraphs.push(&format!("Further groups with such an alert: {}", others.len() - named));
     }
 
     let delay = now.since(first.raised_at);
     if delay > LATE {
-        paragraphs.push(format!(
-            "This message is {} old: it could not be delivered earlier.",
-            seconds(delay)
-        ));
+        let waited = seconds(delay);
+        paragraphs
+            .push(&format!("This message is {waited} old: it could not be delivered earlier"));
     }
-    note(first.raised_at, Name::Alert, first.severity, &first.group, paragraphs.join("\n\n"))
+
+    Message {
+        note: note(first.raised_at, Name::Alert, first.severity, &first.group, paragraphs.text()),
+        kind: first.kind_for_programs(),
+        groups: [first].into_iter().chain(others).map(|alert| alert.group.clone()).collect(),
+    }
 }
 
-pub(super) fn test(now: Instant, node: &str, group: &str) -> Note {
+/// It belongs to no incident.
+pub(super) fn test(now: Instant, node: &str, group: &str) -> Message {
     let text = format!(
         "TEST: alerts about {group} reach you from {node}.\n\nSomebody has run `vipctl hook` there."
     );
-    note(now, Name::Alert, Severity::Info, group, text)
+    Message {
+        note: note(now, Name::Alert, Severity::Info, group, text),
+        kind: "test",
+        groups: Vec::new(),
+    }
 }

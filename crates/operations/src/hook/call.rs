@@ -114,6 +114,7 @@ fn facts<'a>(hook: &'a Hook, event: &'a HookEvent, context: &CallContext<'a>) ->
         EventKind::Fencing(_) | EventKind::Peer { .. } | EventKind::Other => None,
     };
     let note = &event.note;
+    let groups = event.alert.iter().flat_map(|(_, groups)| groups);
     Facts {
         texts: [
             ("hook", Some(&hook.name)),
@@ -127,14 +128,18 @@ fn facts<'a>(hook: &'a Hook, event: &'a HookEvent, context: &CallContext<'a>) ->
             ("reason", Some(&note.text)),
             ("time", Some(context.time)),
             ("address", context.address),
+            ("alert", event.alert.as_ref().map(|(kind, _)| *kind)),
         ],
         priority: event.priority.map(|priority| priority.0),
+        incidents: groups.map(|group| format!("{}:{group}", context.cluster)).collect(),
     }
 }
 
 struct Facts<'a> {
-    texts: [(&'static str, Option<&'a str>); 11],
+    texts: [(&'static str, Option<&'a str>); 12],
     priority: Option<u8>,
+    /// A group has one incident at a time. Any host may end it, also after a boot, so its name has no number.
+    incidents: Vec<String>,
 }
 
 fn object(hook: &Hook, event: &HookEvent, context: &CallContext<'_>) -> Value {
@@ -142,6 +147,8 @@ fn object(hook: &Hook, event: &HookEvent, context: &CallContext<'_>) -> Value {
     let mut all: Map<_, _> =
         facts.texts.iter().map(|(name, text)| ((*name).to_owned(), json!(text))).collect();
     all.insert("priority".to_owned(), json!(facts.priority));
+    all.insert("incident".to_owned(), json!(facts.incidents.first()));
+    all.insert("incidents".to_owned(), json!(facts.incidents));
     all.insert("text".to_owned(), json!(for_chat(&text(event, context))));
     Value::Object(all)
 }
@@ -197,7 +204,7 @@ fn variables(
     event: &HookEvent,
     context: &CallContext<'_>,
 ) -> Vec<(&'static str, String)> {
-    const NAMES: [&str; 11] = [
+    const NAMES: [&str; 12] = [
         "VIPD_HOOK",
         "VIPD_CLUSTER",
         "VIPD_NODE",
@@ -209,6 +216,7 @@ fn variables(
         "VIPD_REASON",
         "VIPD_TIME",
         "VIPD_ADDRESS",
+        "VIPD_ALERT",
     ];
     let facts = facts(hook, event, context);
     let texts = NAMES.into_iter().zip(facts.texts);
@@ -216,6 +224,8 @@ fn variables(
         texts.map(|(name, (_, text))| (name, text.unwrap_or_default().to_owned())).collect();
     let priority = facts.priority.map_or_else(String::new, |p| p.to_string());
     all.push(("VIPD_PRIORITY", priority));
+    all.push(("VIPD_INCIDENT", facts.incidents.first().cloned().unwrap_or_default()));
+    all.push(("VIPD_INCIDENTS", facts.incidents.join(" ")));
     all.push(("VIPD_TEXT", text(event, context)));
     all
 }

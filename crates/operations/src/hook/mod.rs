@@ -21,6 +21,8 @@ use vipd_data::status::{Note, Role, Severity};
 use vipd_formats::config::{Config, Hook, On};
 use vipd_formats::types::{Instant, Priority};
 
+use crate::alerts::Message;
+
 /// The state of a group on this node, for hooks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
@@ -104,6 +106,8 @@ pub struct HookEvent {
     pub note: Note,
     /// This node's priority in the group.
     pub priority: Option<Priority>,
+    /// For an alert, its kind and the groups whose incidents it belongs to.
+    pub alert: Option<(&'static str, Vec<String>)>,
 }
 
 impl HookEvent {
@@ -132,8 +136,8 @@ impl HookEvent {
     }
 
     /// An alert. It passes no queue of events.
-    pub fn alert(note: Note) -> Self {
-        Self { what: EventKind::Other, note, priority: None }
+    pub fn alert(Message { note, kind, groups }: Message) -> Self {
+        Self { what: EventKind::Other, note, priority: None, alert: Some((kind, groups)) }
     }
 
     /// An event to test a hook with.
@@ -144,6 +148,7 @@ impl HookEvent {
             what: EventKind::State { now: state, was: Some(was) },
             note: Note::new(now, message::Group::HookTest).in_group(group),
             priority: Some(priority),
+            alert: None,
         }
     }
 }
@@ -215,7 +220,8 @@ impl HookStates {
     /// The event for hooks that follows from `note`, if any.
     #[expect(clippy::wildcard_enum_match_arm, reason = "hooks treat few names specially")]
     pub fn event_for(&mut self, note: &Note) -> Option<HookEvent> {
-        let other = |what| Some(HookEvent { what, note: note.clone(), priority: None });
+        let other =
+            |what| Some(HookEvent { what, note: note.clone(), priority: None, alert: None });
         let kind = &note.kind;
         let fencing = |progress| other(EventKind::Fencing(progress));
         match kind {
@@ -245,7 +251,7 @@ impl HookStates {
         match state.take_change() {
             Some(what) => {
                 let priority = state.priority;
-                Some(HookEvent { what, note: note.clone(), priority })
+                Some(HookEvent { what, note: note.clone(), priority, alert: None })
             }
             // Worth an event, but the state is the same.
             None if matches!(kind, Name::Unfit | Name::Fit) => other(EventKind::Other),
@@ -261,7 +267,7 @@ impl HookStates {
             let fact =
                 message::Group::Entered { role: Role::Init, why: &Reason::Stopping, fault: None };
             let note = Note::new(now, fact).in_group(group.as_str());
-            Some(HookEvent { what, note, priority: state.priority })
+            Some(HookEvent { what, note, priority: state.priority, alert: None })
         };
         self.groups.iter_mut().filter_map(stop).collect()
     }

@@ -113,7 +113,8 @@ fn a_hook_gets_only_the_events_and_groups_it_asks_for() {
     let mut of_nobody = state.clone();
     of_nobody.note.group = Some("other".to_owned());
     let note = a_note("fence-done", Severity::Warn, None);
-    let fencing = HookEvent { what: EventKind::Fencing(Fencing::Done), note, priority: None };
+    let fencing =
+        HookEvent { what: EventKind::Fencing(Fencing::Done), note, priority: None, alert: None };
     let other = HookEvent { what: EventKind::Other, ..fencing.clone() };
     let peer = HookEvent { what: EventKind::Peer { back: true }, ..fencing.clone() };
     for (keys, expected) in [
@@ -219,6 +220,7 @@ fn the_vipd_style_passes_json_and_equal_variables() {
         "hook": "n", "cluster": "lb", "node": "hap1", "kind": "active", "was": "backup",
         "group": "pg", "about": null, "severity": "info", "priority": 150,
         "reason": "hap2 gave up\n(priority 0)", "time": "2026-11-24T18:00:00.5Z",
+        "alert": null, "incident": null, "incidents": [],
         "address": "192.0.2.85", "text": "hap1 now has pg 192.0.2.85: hap2 gave up\n(priority 0)",
     });
     assert_eq!(body, expected);
@@ -258,7 +260,8 @@ fn a_text_mentions_nobody_in_any_body() {
     let own = "[[hook]]\nurl = 'https://chat/'\nbody = '{\"text\": \"${text}\"}'\n";
     for hook in ["[[hook]]\nurl = 'https://chat/'\n", own] {
         let note = Note { text: text.clone(), ..a_note("alert", Severity::Warn, Some("pg")) };
-        let call = call(&config(hook).hooks[0], &HookEvent::alert(note), &SCENE);
+        let alert = Message { note, kind: "warning", groups: vec!["pg".to_owned()] };
+        let call = call(&config(hook).hooks[0], &HookEvent::alert(alert), &SCENE);
 
         let body = call.unwrap().body.unwrap();
         let body: serde_json::Value = serde_json::from_str(&body).unwrap();
@@ -269,4 +272,30 @@ fn a_text_mentions_nobody_in_any_body() {
         assert!(shown.contains("ops@example.com"));
         assert!(hook != own || shown.chars().count() <= 2000);
     }
+}
+
+#[test]
+fn an_alert_names_its_kind_and_the_incident_of_each_of_its_groups() {
+    let note = a_note("alert", Severity::Error, Some("pg"));
+    let alert = Message { note, kind: "down", groups: vec!["pg".to_owned(), "web".to_owned()] };
+    let called = call(&hook(Style::Vipd), &HookEvent::alert(alert), &SCENE).unwrap();
+
+    let body: serde_json::Value = serde_json::from_str(&called.body.unwrap()).unwrap();
+    assert_eq!([&body["kind"], &body["alert"], &body["incident"]], ["alert", "down", "lb:pg"]);
+    assert_eq!(body["incidents"], serde_json::json!(["lb:pg", "lb:web"]));
+
+    let variables =
+        [("VIPD_ALERT", "down"), ("VIPD_INCIDENT", "lb:pg"), ("VIPD_INCIDENTS", "lb:pg lb:web")];
+    for (name, value) in variables {
+        assert!(called.env.contains(&(name, value.to_owned())), "{name}: {:?}", called.env);
+    }
+}
+
+#[test]
+fn a_test_alert_opens_no_incident() {
+    let alert = crate::alerts::test_alert(Instant::BOOT, "hap1", "pg");
+    let called = call(&hook(Style::Vipd), &HookEvent::alert(alert), &SCENE).unwrap();
+
+    let body: serde_json::Value = serde_json::from_str(&called.body.unwrap()).unwrap();
+    assert!(body["alert"] == "test" && body["incident"].is_null(), "{body}");
 }

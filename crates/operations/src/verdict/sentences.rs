@@ -81,11 +81,16 @@ fn for_new_clients(name: &str, holder: &str, group: &Group, summary: &Summary) -
         };
     }
 
+    // Only the holder knows what its own warning means for clients.
+    let holder_warns = of_holder(holder, group, summary).any(|p| p.includes(&Name::PeerWarns));
     match trouble_for_clients(holder, group, summary) {
         Some(trouble) if standing == Some(Standing::Full) && group.unanswered.is_empty() => {
             format!("{name} is served by {holder}, but {trouble}")
         }
         Some(trouble) => format!("{name} is on {holder}, but {trouble}"),
+        None if holder_warns => {
+            format!("{name} is served by {holder}, but that host has a warning")
+        }
         None => format!("{name} is served by {holder}"),
     }
 }
@@ -130,7 +135,13 @@ fn trouble_for_clients(holder: &str, group: &Group, summary: &Summary) -> Option
         problem.names().any(|name| name.meaning().clients == Clients::SomeUnserved)
     };
     if let Some(problem) = of_holder(holder, group, summary).find(leaves_some_unserved) {
-        return Some(format!("SOME CLIENTS MAY NOT BE SERVED: {}", problem.first_sentence()));
+        // vipd does not know which backends the clients use, so these may be all of them.
+        let effect = if problem.includes(&Name::BackendDown) {
+            "CLIENTS MAY GET ERRORS"
+        } else {
+            "SOME CLIENTS MAY NOT BE SERVED"
+        };
+        return Some(format!("{effect}: {}", problem.first_sentence()));
     }
 
     let check = group.new_failing_check.as_ref()?;
@@ -228,7 +239,7 @@ fn not_safe(group: &Group, summary: &Summary) -> String {
     } else if group.backup_that_is(Ready::Yes).is_some() {
         format!("NOT SAFE IF A HOST FAILS, because {because}")
     } else {
-        format!("NOT SAFE: no host could take over, because {because}")
+        format!("NOT SAFE: no backup is ready, because {because}")
     }
 }
 

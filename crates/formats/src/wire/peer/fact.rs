@@ -72,6 +72,9 @@ pub enum Fact<'a> {
     /// It has a warning about the group, so not all is well. The text says which, and is empty for a
     /// moment after the last one.
     Warns { group: &'a str },
+    /// One of its own warnings about the group, for the status of the others. The text has the name of
+    /// the condition and what is wrong, and is empty for a moment after the end.
+    Warning { group: &'a str, place: usize },
     /// It has alerts sent to the hook, since that time.
     Sends { hook: &'a str },
     /// It is calling the hook, since that time.
@@ -143,6 +146,7 @@ impl fmt::Display for Fact<'_> {
             Self::CannotFence { node } => write!(f, "cannot-fence {node}"),
             Self::Incident { group } => write!(f, "incident {group}"),
             Self::Warns { group } => write!(f, "warns {group}"),
+            Self::Warning { group, place } => write!(f, "warning {place} {group}"),
             Self::Stands { hook, group, trouble } => write!(f, "stands {hook} {group} {trouble}"),
             Self::Sends { hook } => write!(f, "sends {hook}"),
             Self::Tries { hook } => write!(f, "tries {hook}"),
@@ -178,6 +182,8 @@ mod tests {
             (Fact::DefaultRoute(Family::V6), "default route 6"),
             (Fact::CannotFence { node: "n" }, "cannot-fence n"),
             (Fact::Incident { group }, "incident g"),
+            (Fact::Warns { group }, "warns g"),
+            (Fact::Warning { group, place: 0 }, "warning 0 g"),
             (Fact::Sends { hook }, "sends h"),
             (Fact::Tries { hook }, "tries h"),
             (Fact::Works { hook }, "works h"),

@@ -21,8 +21,8 @@ pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:
 const RECIPIENT: &str = "CRM_alert_recipient";
 /// The variables that describe an event in a sentence, and those with a name, a number or a time.
 /// A prefix would not be enough: `VIPD_RUNTIME_DIR`, for example, redirects `vipctl`.
-const SENTENCES: [&str; 3] = ["VIPD_REASON", "VIPD_TEXT", "CRM_alert_desc"];
-const WORDS: [&str; 25] = [
+const SENTENCES: [&str; 4] = ["VIPD_REASON", "VIPD_TEXT", "VIPD_INCIDENTS", "CRM_alert_desc"];
+const WORDS: [&str; 27] = [
     "VIPD_HOOK",
     "VIPD_CLUSTER",
     "VIPD_NODE",
@@ -34,6 +34,8 @@ const WORDS: [&str; 25] = [
     "VIPD_TIME",
     "VIPD_PRIORITY",
     "VIPD_ADDRESS",
+    "VIPD_ALERT",
+    "VIPD_INCIDENT",
     "CRM_alert_kind",
     "CRM_alert_node",
     "CRM_alert_nodeid",
@@ -179,6 +181,8 @@ mod tests {
             ("VIPD_REASON", "now on hap1 (moved; no outage)", "now on hap1, moved, no outage"),
             ("VIPD_GROUP", "../../etc/web", "etcweb"),
             ("CRM_alert_node", "-o hap1", "ohap1"),
+            ("VIPD_INCIDENT", "lb:web", "lb:web"),
+            ("VIPD_INCIDENTS", "lb:web lb:dns", "lb:web lb:dns"),
         ] {
             assert_eq!(variables(&[(name.to_owned(), value.to_owned())], "")[0].1, expected);
         }

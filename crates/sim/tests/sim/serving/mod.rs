@@ -17,6 +17,7 @@ mod monitors;
 mod mutants;
 mod news;
 mod offers;
+mod pager;
 mod planned;
 mod readiness;
 mod receiver;

@@ -6,7 +6,7 @@ use vipd_data::event::{Event, ProbeEvent};
 use vipd_data::message::Power;
 use vipd_data::status::{Answer, BuildStatus, Condition, DaemonState, Note, Severity, Status};
 use vipd_formats::types::{Family, Instant};
-use vipd_operations::alerts::{INTERVAL, Monitor};
+use vipd_operations::alerts::{INTERVAL, Message, Monitor};
 use vipd_operations::verdict::{Group, State, Summary};
 use vipd_sim::client_network::Drops;
 
@@ -33,6 +33,8 @@ struct Running {
 pub(super) struct Monitors {
     hosts: [Running; 3],
     pub(super) lacks_route: [bool; 3],
+    /// What the daemon of each host finds outside of its core.
+    pub(super) findings: [Vec<Condition>; 3],
     /// When a host last tried to send a message, and whether that announced an outage.
     last_attempt: Option<(Instant, bool)>,
     /// When a host last tried to say that the group flaps.
@@ -64,6 +66,7 @@ impl Story {
                 status.conditions.push(Condition::new(Instant::BOOT, fact));
             }
         }
+        status.conditions.extend_from_slice(&self.monitors.findings[host]);
         running.monitor.complete(&mut status);
         for voter in self.world.config.voters() {
             let (host, version) = (voter.name.to_owned(), env!("CARGO_PKG_VERSION").to_owned());
@@ -173,15 +176,15 @@ impl Story {
         }
     }
 
-    fn deliver(&mut self, host: usize, alert: Note) -> Result<(), String> {
-        let now = self.world.now;
+    fn deliver(&mut self, host: usize, message: Message) -> Result<(), String> {
+        let (now, Message { note: alert, kind, .. }) = (self.world.now, message);
         self.monitors.last_attempt = Some((now, is_open_outage(&alert)));
         if alert.text.starts_with("FLAPPING") {
             self.monitors.summary_at = Some(now);
         }
         self.lines
             .push(format!("{now:?} host {host} SENDS {:.150}", alert.text.replace('\n', " ")));
-        self.receive(host, alert)
+        self.receive(host, alert, kind)
     }
 
     fn demand_alert(&mut self) -> Outcome {

@@ -15,22 +15,23 @@ use super::file::{self, Shape};
 use super::rules::Rule;
 use super::{S, Story};
 
-const CERTIFICATE: &str = "[[check]]\nname = 'warn'\neffect = 'warn'\nrun = ['/probe']\n";
-const APPLICATION: &str = "[[check]]\nname = 'app'\nrun = ['/probe']\n";
+pub(super) const CERTIFICATE: &str =
+    "[[check]]\nname = 'warn'\neffect = 'warn'\nrun = ['/probe']\n";
+pub(super) const APPLICATION: &str = "[[check]]\nname = 'app'\nrun = ['/probe']\n";
 
-fn with_check(check: &'static str) -> impl Iterator<Item = Story> {
+pub(super) fn with_check(check: &'static str) -> impl Iterator<Item = Story> {
     let shapes = Shape::ALL.into_iter().zip(1..);
     shapes.map(move |(shape, seed)| start(seed, file::usual(shape) + check))
 }
 
 impl Story {
-    fn set_broken(&mut self, node: usize, check: &str, is_broken: bool) {
+    pub(super) fn set_broken(&mut self, node: usize, check: &str, is_broken: bool) {
         let broken = &mut self.world.machine(node).broken;
         _ = if is_broken { broken.insert(check.to_owned()) } else { broken.remove(check) };
         self.watch.changed_at = self.world.now;
     }
 
-    fn break_everywhere(&mut self, check: &str, is_broken: bool) {
+    pub(super) fn break_everywhere(&mut self, check: &str, is_broken: bool) {
         self.nodes().for_each(|node| self.set_broken(node, check, is_broken));
     }
 
@@ -230,10 +231,7 @@ fn not_safe_has_its_reason_beside_it() {
     let mut story = started(&[Shape::Pair]).next().unwrap();
     story.begin(Happening::Standby(1), MINUTE);
     story.run(15 * S).unwrap();
-    story.assert_state(
-        State::Warning,
-        "NOT SAFE: no host could take over, because lb2 is in standby",
-    );
+    story.assert_state(State::Warning, "NOT SAFE: no backup is ready, because lb2 is in standby");
 
     let mut story = started(&[Shape::Three]).next().unwrap();
     story.begin(Happening::PowerLoss(2), MINUTE);
@@ -419,7 +417,13 @@ fn a_backup_whose_proxy_keeps_crashing_is_reported_once() {
         (0..12).for_each(|_| crash(&mut story));
         assert!(story.warns(story.used(), "keeps-failing"));
         story.expect(S, ["WARNING"]);
-        let text = story.expect(15 * MINUTE, ["WARNING", "OK"]);
-        assert!(text.contains("trouble has ended") && text.contains("failed 12 times"), "{text}");
+
+        // If the backup is the first to tell the end, it also names the failures that have yet to expire.
+        story.run(15 * MINUTE).unwrap();
+        let (last, before) = story.receiver.received.split_last().unwrap();
+        let is_partial =
+            |text: &str| text.contains("has ended") && text.contains("failed 12 times");
+        assert!(last.text.starts_with("OK"), "{last:?}");
+        assert!(before.len() <= 1 && before.iter().all(|one| is_partial(&one.text)), "{before:?}");
     }
 }

@@ -197,4 +197,6 @@ fn the_loss_of_hundreds_of_backends_is_one_short_alert() {
     story.has_backends(0, &["app"], &sites);
     let alert = story.expect(MINUTE, ["WARNING"]);
     assert!(alert.contains(" more") && alert.len() < 1000, "{alert}");
+    assert!(alert.starts_with("WARNING, look at the servers behind lb1: "), "{alert}");
+    assert!(alert.contains("CLIENTS MAY GET ERRORS") && alert.contains("MAINT"), "{alert}");
 }

@@ -46,12 +46,18 @@ struct Sent {
     raised_at: Instant,
     /// Not known of a mail that has waited in a queue.
     received_at: Option<Instant>,
+    kind: &'static str,
     text: String,
 }
 
 impl Receiver {
     pub(super) fn last_move(&self) -> Option<Instant> {
         self.moves.last().copied()
+    }
+
+    /// The kinds of all messages so far, as a pager gets them.
+    pub(super) fn kinds(&self) -> Vec<&'static str> {
+        self.sent.iter().map(|one| one.kind).collect()
     }
 
     /// The earliest time that a message can be about: shortly before its sender's last all-clear.
@@ -91,7 +97,14 @@ impl Story {
         self.world.is_connected(host) && !self.receiver.refuses[host]
     }
 
-    pub(super) fn receive(&mut self, host: usize, alert: Note) -> Result<(), String> {
+    pub(super) fn receive(
+        &mut self,
+        host: usize,
+        alert: Note,
+        kind: &'static str,
+    ) -> Result<(), String> {
+        assert!(kind != "resolved" || is_all_clear(&alert.text), "{alert:?}");
+
         let is_reached = self.reaches_receiver(host);
         if !is_reached && !self.receiver.gets_mail {
             return Err("no answer".to_owned());
@@ -100,7 +113,7 @@ impl Story {
         let raised_at = self.world.now.before(self.world.local(host).since(alert.at));
         let received_at = is_reached.then_some(self.world.now);
         let text = alert.text.clone();
-        self.receiver.sent.push(Sent { sender: host, raised_at, received_at, text });
+        self.receiver.sent.push(Sent { sender: host, raised_at, received_at, kind, text });
 
         if is_reached {
             // The script for mail empties the queue first.
@@ -188,7 +201,7 @@ impl Story {
     pub(super) fn demand_all_clear(&mut self) -> Outcome {
         self.run(QUEUE_RUN)?;
         let end = self.world.now + SETTLED_AFTER;
-        while let Some(last) = self.receiver.sent.last().filter(|last| !is_all_clear(&last.text)) {
+        while let Some(last) = self.receiver.sent.last().filter(|last| last.kind != "resolved") {
             self.demand(Rule::LastWord, self.world.now < end, || format!("{last:?}"))?;
             self.run(5 * S)?;
         }

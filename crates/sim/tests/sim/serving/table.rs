@@ -67,7 +67,7 @@ impl Holder {
             let orders = self.monitor.look(&self.config, &self.config.hooks, &self.status);
             for (hook, alert) in orders.deliveries {
                 self.monitor.finish_delivery(self.status.now, &hook.name, Ok(()));
-                alerts.push(alert.text);
+                alerts.push(alert.note.text);
             }
         }
         alerts

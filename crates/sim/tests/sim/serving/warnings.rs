@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use vipd_data::message::headline;
+
 use super::events::Happening;
 use super::file::{self, Shape};
 use super::rules::Rule;
@@ -60,11 +62,11 @@ impl Story {
         self.demand_told_once("is in standby")
     }
 
-    /// Exactly one alert names this as its first problem. Later ones may mention it again.
+    /// Exactly one alert names this in its subject. Later ones may mention it again.
     fn demand_told_once(&self, problem: &str) -> Outcome {
         let texts: Vec<_> = self.receiver.received.iter().map(|alert| &alert.text).collect();
-        let first_problems = texts.iter().filter_map(|text| text.split(" reports: ").nth(1));
-        let count = first_problems.filter(|first| first.contains(problem)).count();
+        let causes = texts.iter().filter_map(|text| headline(text).split("; ").next());
+        let count = causes.filter(|cause| cause.contains(problem)).count();
         self.demand(Rule::ToldOnce, count == 1, || format!("{problem}: {texts:#?}"))
     }
 }
