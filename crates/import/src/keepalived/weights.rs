@@ -64,10 +64,10 @@ pub(super) fn effect(
 /// could stop anything, so a slow application never took the address from all hosts.
 fn of_stopping(hosts: &[Host], group: &Group<'_>, track: &Track, notes: &mut Notes) -> Effect {
     // A keepalived with `nopreempt` waits until the holder leaves, and serves while the script is slow.
-    let waits = |(host, member): (&Host, &Option<&Instance>)| {
+    let waits = |(host, member): (&Host, Option<&Instance>)| {
         !host.is_node && member.is_some_and(|member| member.nopreempt)
     };
-    if hosts.iter().zip(&group.members).any(waits) {
+    if hosts.iter().zip(group.members.iter().copied()).any(waits) {
         return Effect::Require;
     }
 
