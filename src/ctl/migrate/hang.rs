@@ -46,7 +46,9 @@ pub(super) async fn add_check(common: &Common, args: &MigrateArgs) -> Result<(),
     let names = new_names(&config, &trial)?;
     replace(&client, &text, &trial).await?;
 
-    match try_checks(&client, &names).await {
+    let ask = async || judge(&client.status().await.ok()?, &names);
+    let silent = || Err("not every host has reported a result".to_owned());
+    match poll_until(LIMIT, ask).await.unwrap_or_else(silent) {
         Ok(()) => {
             replace(&client, &trial, &with_tables(&text, &tables, "")).await?;
             say(common, "The check has passed on every host, and is in force.\n");
@@ -89,37 +91,26 @@ fn new_names(old: &Config, changed: &str) -> Result<Vec<String>, Failure> {
     Ok(names.filter(|name| old.checks.iter().all(|check| check.name != *name)).collect())
 }
 
-/// Waits until these checks have passed on every host, or one has failed.
-async fn try_checks(client: &Client, names: &[String]) -> Result<(), String> {
-    let mut missing = "vipd does not answer".to_owned();
-    let ask = async || {
-        let status = client.status().await.ok()?;
-        let Some((node, check)) = worst_result(&status, names) else { return Some(Ok(())) };
-
-        let found = check.map_or("", |check| check.found.trim_end_matches('.'));
-        let found = view::clean(if found.is_empty() { "there is no result" } else { found });
-        missing = format!("it does not pass on {node}: {found}");
-        check.is_some_and(|check| check.verdict == Some(false)).then(|| Err(missing.clone()))
-    };
-    let ended = poll_until(LIMIT, ask).await;
-    ended.unwrap_or(Err(missing))
-}
-
-/// A host on which one of these checks has not passed, with its result. A failure comes first.
-fn worst_result<'a>(
-    status: &'a Status,
-    names: &[String],
-) -> Option<(&'a str, Option<&'a NodeCheck>)> {
+/// Whether these checks pass on every host; `None` until that is known.
+fn judge(status: &Status, names: &[String]) -> Option<Result<(), String>> {
+    let is_tried = |check: &&NodeCheck| names.contains(&check.name);
     let nodes = || status.groups.iter().flat_map(|group| &group.candidates);
-    let result = |host: &str, name: &String| {
-        let mut checks = nodes().filter(|node| node.node == host).flat_map(|node| &node.checks);
-        checks.find(|check| check.name == *name)
+    let results = || {
+        nodes().flat_map(|node| {
+            node.checks.iter().filter(is_tried).map(move |check| (&node.node, check))
+        })
     };
 
-    let all =
-        nodes().flat_map(|node| names.iter().map(|name| (&*node.node, result(&node.node, name))));
-    let verdict = |(_, check): &(&str, Option<&NodeCheck>)| check.and_then(|check| check.verdict);
-    all.filter(|one| verdict(one) != Some(true)).max_by_key(verdict)
+    if let Some((node, check)) = results().find(|(_, check)| check.verdict == Some(false)) {
+        let found = view::clean(check.found.trim_end_matches('.'));
+        return Some(Err(format!("it fails on {node}: {found}")));
+    }
+    let passes = |node: &String, name: &String| {
+        results()
+            .any(|(on, check)| on == node && check.name == *name && check.verdict == Some(true))
+    };
+    let mut wanted = nodes().flat_map(|node| names.iter().map(move |name| (&node.node, name)));
+    (nodes().next().is_some() && wanted.all(|(node, name)| passes(node, name))).then_some(Ok(()))
 }
 
 /// Lets all hosts load `new` in place of `old`, without a report.

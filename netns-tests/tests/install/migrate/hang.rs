@@ -45,7 +45,7 @@ fn a_check_that_would_fail_on_the_holder_is_taken_out_again() -> Result {
     let on_holder = scene.type_block(1, "console finish");
     scene.monitor.assert_undisturbed("the trial", "hap2", from);
 
-    assert!(on_backup.contains("taken out again, because it does not pass on hap2"), "{on_backup}");
+    assert!(on_backup.contains("the check was taken out again"), "{on_backup}");
     assert!(!scene.file(1).contains("progress"));
     for printed in [on_backup, on_holder] {
         assert!(printed.contains("outside that unit") && printed.contains("proxy = "), "{printed}");
