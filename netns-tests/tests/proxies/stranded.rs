@@ -93,6 +93,12 @@ fn after_standby(label: &str, source: &str) -> Result<std::io::Result<()>> {
     let stream = site.open()?;
     echo(&stream).expect("an answer");
 
+    // A connection from an address that the host no longer has is no sign of a transparent proxy.
+    site.hosts[holder].ip("address add 192.168.34.202/24 dev eth0")?;
+    site.machines[holder]
+        .sh("systemd-run -q socat -u tcp:192.168.34.20:7,bind=192.168.34.202 /dev/null; sleep 2");
+    site.hosts[holder].ip("address del 192.168.34.202/24 dev eth0")?;
+
     site.machines[holder].sh("vipctl standby >/dev/null 2>&1 &");
     wait_until("the new holder", TIMEOUT, || site.hosts[backup].has(VIP.into()))?;
     pause(2 * SECOND);

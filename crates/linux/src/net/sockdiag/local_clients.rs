@@ -8,11 +8,12 @@ use std::time::Duration;
 use netlink_packet_core::NLM_F_DUMP;
 use vipd_data::event::drain::LocalUse;
 
+use crate::net::netlink::attributes::attribute;
 use crate::net::{conntrack, containers, local};
 use crate::system::clock;
 
 use super::{
-    BY_FAMILY, ESTABLISHED, ID, Side, SockDiag, SocketId, TIME_WAIT, listeners, request_head,
+    ATTRIBUTES_AT, BY_FAMILY, ESTABLISHED, ID, Side, SockDiag, SocketId, TIME_WAIT, request_head,
 };
 
 /// Counts the connections from this host to each of `addresses`.
@@ -72,25 +73,25 @@ pub fn local_use(addresses: &[IpAddr], limit: Duration) -> io::Result<BTreeMap<I
 /// # Errors
 /// The kernel refuses.
 pub fn has_transparent_proxy(limit: Duration) -> io::Result<bool> {
-    let own: BTreeSet<_> = local::addresses().into_iter().collect();
-    let listening: BTreeSet<_> = listeners(limit)?.iter().map(|(at, _)| at.port()).collect();
+    /// `INET_DIAG_SOCKOPT`, and the bit of `IP_TRANSPARENT` in its first byte.
+    const OPTIONS: u16 = 22;
+    const TRANSPARENT: u8 = 1 << 5;
 
-    // An accepted connection, or one of this host with itself, may be left from an address that has moved.
-    let is_disguised = |socket: SocketId| {
-        let (source, is_accepted) =
-            (socket.local().ip(), listening.contains(&socket.local().port()));
-        !(is_accepted
-            || source.is_loopback()
-            || own.contains(&source)
-            || source == socket.remote().ip())
+    // The option alone also lets a proxy bind a floating address. A foreign address alone may just have left
+    // this host.
+    let own: BTreeSet<_> = local::addresses().into_iter().collect();
+    let is_disguised = |message: &[u8]| {
+        let options = *attribute(message.get(ATTRIBUTES_AT..)?, OPTIONS)?.first()?;
+        let source = SocketId::read(message)?.local().ip();
+        Some(options & TRANSPARENT != 0 && !source.is_loopback() && !own.contains(&source))
     };
 
     let (mut sock_diag, until) = (SockDiag::open(limit)?, clock::now() + limit);
     let mut is_found = false;
     for family in [libc::AF_INET, libc::AF_INET6] {
-        let request = request_head(family, 1 << ESTABLISHED | 1 << TIME_WAIT, &[0; ID]);
+        let request = request_head(family, 1 << ESTABLISHED, &[0; ID]);
         sock_diag.exchange((BY_FAMILY, NLM_F_DUMP, &request), until, |_, message| {
-            is_found |= SocketId::read(message).is_some_and(is_disguised);
+            is_found |= is_disguised(message) == Some(true);
         })?;
     }
     Ok(is_found)
