@@ -526,7 +526,7 @@ impl Node {
                     lonely.and_then(|group| host.config().client_port(&group.config.name))
                 {
                     host.with_group(id, out, |group, out| {
-                        group.probe_answered(now, (ip, port), answer, out)
+                        group.probe_answered(now, (ip, port), answer, out);
                     });
                     has_changed = true;
                 }

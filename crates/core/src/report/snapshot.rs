@@ -435,8 +435,8 @@ fn group_conditions(now: Instant, group: &Group, host: &Host) -> Vec<Condition> 
         if let Some(node) = proxy.awaited_node() {
             all.push(Condition::new(group.since(), words.waits_for(node)));
         }
-        if let Some(notice) = proxy.notice() {
-            all.push(Condition::new(group.since(), words.is(ProxyState::Notice(notice))));
+        if let Some((notice, since)) = proxy.notice() {
+            all.push(Condition::new(*since, words.is(ProxyState::Notice(notice))));
         }
     }
     all.extend(group.router.anomalies.conditions(

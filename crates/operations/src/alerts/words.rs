@@ -223,15 +223,20 @@ fn says(poll: &Poll<'_>, text: &str, words: &str) -> bool {
 fn quote(poll: &Poll<'_>, problems: &[&Problem], headline: &str, paragraphs: &mut Paragraphs) {
     let reported = |text: &str| format!("{} reports: {text}", poll.status.node);
 
-    let mut left_out = 0;
-    for problem in problems {
-        if !says(poll, headline, problem.first_sentence()) {
-            let is_quoted = paragraphs.offer(&reported(&problem.text))
-                || paragraphs.offer(&reported(&shorten(problem.first_sentence(), LONGEST_CAUSE)));
-            left_out += usize::from(!is_quoted);
-        } else if let Some((_, advice)) = with_name(poll, problem).split_once(". ") {
+    // Advice without its subject must follow the headline, or it would seem to be for another problem.
+    let (said, others): (Vec<&Problem>, Vec<&Problem>) =
+        problems.iter().partition(|problem| says(poll, headline, problem.first_sentence()));
+    for problem in said {
+        if let Some((_, advice)) = with_name(poll, problem).split_once(". ") {
             paragraphs.offer(advice);
         }
+    }
+
+    let mut left_out = 0;
+    for problem in others {
+        let is_quoted = paragraphs.offer(&reported(&problem.text))
+            || paragraphs.offer(&reported(&shorten(problem.first_sentence(), LONGEST_CAUSE)));
+        left_out += usize::from(!is_quoted);
     }
 
     if left_out > 0 {

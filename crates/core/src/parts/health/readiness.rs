@@ -86,6 +86,7 @@ impl Lasting {
 }
 
 /// The readiness of this host for one group.
+#[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 #[derive(Debug)]
 pub(crate) struct Readiness {
     answer: Answer,

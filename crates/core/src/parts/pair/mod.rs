@@ -122,6 +122,7 @@ enum Predecessor {
 
 /// The state of these rules for one group. Its methods name another node by `ix`, the position in
 /// [`Pair::peers`].
+#[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 #[derive(Debug, Default)]
 pub(crate) struct Pair {
     /// The hash of the group's name.

@@ -36,7 +36,8 @@ pub(crate) struct ProxySupervisor {
     since: Instant,
     last_failure: Option<Box<str>>,
     /// The last warning about how the proxy is run, such as a unit that systemd starts by itself.
-    notice: Option<ProxyNotice>,
+    /// With the time at which it was found.
+    notice: Option<(ProxyNotice, Instant)>,
     wanted: bool,
     order: Option<ProxyOrder>,
     /// When each failure expires, the oldest first.
@@ -127,7 +128,7 @@ impl ProxySupervisor {
         self.last_failure.as_deref()
     }
 
-    pub(crate) fn notice(&self) -> Option<&ProxyNotice> {
+    pub(crate) fn notice(&self) -> Option<&(ProxyNotice, Instant)> {
         self.notice.as_ref()
     }
 
@@ -366,7 +367,7 @@ impl ProxySupervisor {
                 )
             }
             ProxyEvent::Notice(notice) => {
-                self.notice = Some(notice.clone());
+                self.notice = Some((notice.clone(), now));
                 self.state = was;
                 return Some(ProxyChange::Notice(notice.clone()));
             }

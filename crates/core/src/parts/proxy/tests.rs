@@ -66,7 +66,7 @@ fn a_notice_ends_without_a_change_of_the_state() {
     let mut proxy = proxy(2);
     proxy.handle_event(at(1), &ProxyEvent::Running { pid: 1 });
     proxy.handle_event(at(2), &ProxyEvent::Notice(ProxyNotice::Enabled));
-    assert_eq!(proxy.notice, Some(ProxyNotice::Enabled));
+    assert_eq!(proxy.notice, Some((ProxyNotice::Enabled, at(2))));
     proxy.handle_event(at(3), &ProxyEvent::NoticesEnded);
     assert_eq!((proxy.notice, proxy.state), (None, State::Running(1)));
 }

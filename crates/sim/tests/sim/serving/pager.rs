@@ -225,7 +225,7 @@ fn the_subject_has_the_cause_and_the_text_does_not_repeat_it() {
     };
 
     let holder = story.used();
-    let name = story.world.name(holder).to_owned();
+    let name = story.world.name(holder).clone();
     story.begin(Happening::PowerLoss(holder), MINUTE);
     assert_cause(story.expect(15 * S, ["FAILOVER"]), &format!("{name} stopped answering"));
     assert_cause(story.expect(2 * MINUTE, ["OK"]), &format!("{name} is back"));
