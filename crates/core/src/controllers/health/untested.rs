@@ -83,9 +83,11 @@ impl PeerHealth {
         let reason = |group: &Group| {
             self.untested(host, now, (group, host.me()), &closed(group.id, host.name()))
         };
-        let reasons: Vec<_> = host.groups().values().map(reason).collect();
+        let compared = host.groups().values().filter(|group| group.pair.has_peers());
+        let reasons: Vec<_> = compared.map(reason).collect();
 
-        for (group, reason) in host.groups_mut(&EVERY_GROUP).zip(reasons) {
+        let compared = host.groups_mut(&EVERY_GROUP).filter(|group| group.pair.has_peers());
+        for (group, reason) in compared.zip(reasons) {
             self.changed |= group.readiness.untested != reason;
             group.readiness.untested = reason;
         }
