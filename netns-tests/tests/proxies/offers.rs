@@ -38,6 +38,11 @@ systemctl enable --now haproxy"#;
 const SAVE: &str =
     "echo 'show servers state' | socat - /run/haproxy/admin.sock >/var/lib/haproxy/state";
 
+/// `systemctl reload` returns before the new worker answers, and an order to the old one would be lost.
+const RELOAD: &str = "worker() { echo 'show info' | socat - /run/haproxy/admin.sock | grep ^Pid; }
+old=$(worker); systemctl reload haproxy
+for _ in $(seq 500); do new=$(worker) && [ \"$new\" != \"$old\" ] && break; sleep 0.02; done";
+
 fn with_state_file() -> String {
     let keywords = "sed -i -e '/^global/a server-state-file /var/lib/haproxy/state' \
         -e '/^defaults/a load-server-state-from-file global' /etc/haproxy/haproxy.cfg";
@@ -181,8 +186,7 @@ fn a_window_that_begins_with_a_reload_outlasts_a_restart_of_the_application_and_
     let ((holder, _), changes) = (site.settle(), site.changes());
 
     let orders = "echo 'set server shop/a state drain; set server shop/b state maint'";
-    site.machines[holder]
-        .sh(&format!("systemctl reload haproxy; {orders} | socat - /run/haproxy/admin.sock"));
+    site.machines[holder].sh(&format!("{RELOAD}; {orders} | socat - /run/haproxy/admin.sock"));
     for step in ["true", "app stop 8000; sleep 4; app start 8000", "systemctl restart vipd"] {
         site.machines[holder].sh(step);
         pause(PATIENCE);
@@ -202,7 +206,7 @@ fn an_order_beside_a_reload_keeps_the_address_and_an_old_state_file_does_not() -
             "echo 'set server shop/a {state}; set server shop/b {state}' | socat - /run/haproxy/admin.sock"
         )
     };
-    let reload = format!("{SAVE}; systemctl reload haproxy");
+    let reload = format!("{SAVE}; {RELOAD}");
     for (window, end) in [
         (format!("{reload}; {}", set("state maint")), "state ready"),
         (format!("{reload}; {}", set("weight 0")), "weight 1"),
