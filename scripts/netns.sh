@@ -131,6 +131,13 @@ if [ "$suite" != quick ]; then
         cat "$dir/root" >&2
         exit 1
     }
+
+    # Otherwise each of those hosts would pack the programs again.
+    if [ -z "${VIPD_PACKAGE:-}" ]; then
+        built=${VIPD_BIN:-${program%/deps/*}}
+        VIPD_PACKAGE=$(DPKG_DEB_COMPRESSOR_TYPE=none scripts/package.sh deb "$built" "$dir/package") || exit 1
+        export VIPD_PACKAGE
+    fi
 fi
 
 run() { # JOBS <TESTS

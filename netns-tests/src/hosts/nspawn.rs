@@ -633,8 +633,9 @@ fn overlay(rootfs: &Rootfs, dir: &Path, name: &str) -> Result<(), Error> {
     let id = format!("{:032x}\n", u128::from_ne_bytes(random));
     io("write machine-id", fs::write(dir.join("upper/etc/machine-id"), id))?;
     io("write hostname", fs::write(dir.join("upper/etc/hostname"), format!("{name}\n")))?;
+    // Without `volatile`, each host would wait for the disk, and make all others wait when it is unmounted.
     let options = format!(
-        "lowerdir={},upperdir={},workdir={}",
+        "volatile,lowerdir={},upperdir={},workdir={}",
         rootfs.path().display(),
         dir.join("upper").display(),
         dir.join("work").display()
