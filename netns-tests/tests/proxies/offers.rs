@@ -305,8 +305,11 @@ fn wait_names_the_check_of_an_application_that_starts_and_the_holder_then_agrees
     // As after a boot, the default route comes late.
     site.hosts[holder].ip("route add default via 192.168.34.10")?;
     wait_status(&site.machines[holder], "NOT SAFE")?;
-    site.hosts[backup].ip("route add default via 192.168.34.10")?;
-    site.machines[backup].sh("vipctl wait");
+    std::thread::scope(|scope| {
+        scope.spawn(|| site.machines[backup].sh("vipctl wait"));
+        pause(3 * SECOND);
+        site.hosts[backup].ip("route add default via 192.168.34.10")
+    })?;
     site.assert_safe();
     Ok(())
 }

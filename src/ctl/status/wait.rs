@@ -6,8 +6,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use vipd_data::event::notice::Notice;
 use vipd_data::message::headline;
-use vipd_data::status::{DaemonState, GroupStatus, Ready, Reported, Standing, Status};
+use vipd_data::status::{DaemonState, Ready, Reported, Standing, Status};
 use vipd_formats::types::Instant;
 use vipd_linux::state::key_copies;
 use vipd_linux::system::{autostart, clock, image};
@@ -33,6 +34,8 @@ const QUIET_TIME: Duration = Duration::from_secs(1);
 const LOOK_LIMIT: Duration = Duration::from_secs(10);
 /// Within this time, the other hosts have heard that this one has become ready.
 const NEWS_TIME: Duration = Duration::from_millis(1500);
+/// The same after a fault that all hosts show. They are not told of its end, and wait until it expires.
+const EXPIRY_TIME: Duration = Notice::LIFETIME.saturating_add(NEWS_TIME);
 
 /// Keeps the wait going until its result is more than the view of a moment.
 #[derive(Default)]
@@ -41,8 +44,8 @@ struct Confirmation {
     /// An earlier status has shown that the proxies were looked at since the start of the command. So this
     /// one has what was found, also if a proxy was reloaded just before.
     has_looked: bool,
-    /// When something was last wrong with this host.
-    last_unready: Option<Instant>,
+    /// Until when the others may still show what was wrong with this host.
+    outdated_until: Instant,
 }
 
 impl Confirmation {
@@ -54,15 +57,16 @@ impl Confirmation {
             has_looked || status.offer_read >= Some(since) || status.now >= since + LOOK_LIMIT;
 
         let outcome = readiness(status, since);
-        let is_flawed = |group: &GroupStatus| status.flaw(group, &status.node).is_some();
         // A host in standby is not ready either, but nothing is awaited of it.
         let is_awaited = outcome.is_err() && is_unready(status);
-        if is_awaited || status.groups.iter().any(is_flawed) {
-            self.last_unready = Some(status.now);
+        let flaws = status.groups.iter().filter_map(|group| status.flaw(group, &status.node));
+        let delays = flaws.map(|flaw| if flaw.name.is_shared() { EXPIRY_TIME } else { NEWS_TIME });
+        if let Some(delay) = delays.chain(is_awaited.then_some(NEWS_TIME)).max() {
+            self.outdated_until = self.outdated_until.max(status.now + delay);
         }
 
         let summary = outcome?;
-        let is_known_to_all = self.last_unready.is_none_or(|at| status.now >= at + NEWS_TIME);
+        let is_known_to_all = status.now >= self.outdated_until;
         Ok((is_time_up || (has_looked && is_known_to_all)).then_some(summary))
     }
 }

@@ -12,8 +12,6 @@ use vipd_formats::wire::peer::{Entry, Message, Payload};
 
 use crate::host::Host;
 
-/// A notice is repeated every two seconds, and one repetition may get lost.
-const LIFETIME: Duration = Duration::from_secs(5);
 /// How many notices this host sends, and how many it keeps of all others together.
 const MAX_OWN: usize = 512;
 const MAX_HEARD: usize = 4096;
@@ -56,7 +54,7 @@ impl Notices {
 
     pub(crate) fn receive(&mut self, host: &Host, now: Instant, from: VoterIx, message: &Message) {
         if self.heard.len() >= MAX_HEARD {
-            self.heard.retain(|_, (_, at)| now <= *at + LIFETIME);
+            self.heard.retain(|_, (_, at)| now <= *at + Notice::LIFETIME);
         }
 
         for entry in &message.entries {
@@ -71,7 +69,7 @@ impl Notices {
     }
 
     pub(crate) fn current(&self, now: Instant) -> PeerNotices {
-        let current = self.heard.iter().filter(|(_, (_, at))| now <= *at + LIFETIME);
+        let current = self.heard.iter().filter(|(_, (_, at))| now <= *at + Notice::LIFETIME);
         PeerNotices(
             current.map(|((host, _), (notice, _))| (host.clone(), notice.clone())).collect(),
         )

@@ -15,6 +15,9 @@ pub struct Notice {
 }
 
 impl Notice {
+    /// For how long the others keep one. It is repeated every two seconds, and one repetition may get lost.
+    pub const LIFETIME: std::time::Duration = std::time::Duration::from_secs(5);
+
     pub fn new(fact: Fact<'_>, since: Instant) -> Self {
         Self::named(&fact.to_string(), since)
     }

@@ -15,9 +15,6 @@ pub(super) fn notices(status: &Status) -> Vec<Notice> {
     let own =
         status.conditions.iter().filter(|c| c.about.is_none() && c.severity >= Severity::Warn);
     let shared: Vec<_> = own.filter(|condition| condition.name.is_shared()).collect();
-    let any = if shared.is_empty() { Fact::NO_FAULT } else { "" };
-    all.push(Notice { detail: any.to_owned(), ..Notice::new(Fact::AnyFault, Instant::BOOT) });
-
     for fault in &shared {
         all.push(Notice {
             detail: headline(&fault.text).to_owned(),
@@ -70,11 +67,6 @@ pub(super) fn add_those_of_peers(status: &mut Status) {
         for (node, Notice { since, detail, .. }) in
             status.notices.about(Fact::Fault { condition: name.as_str() })
         {
-            let mut summaries = status.notices.about(Fact::AnyFault);
-            if summaries.any(|(by, any)| by == node && any.detail == Fact::NO_FAULT) {
-                continue;
-            }
-
             let fact = Monitoring::OfPeer { node, name: name.clone(), what: detail, effect };
 
             let is_named = |group: &String| {

@@ -222,9 +222,8 @@ impl Monitor {
         let for_alerts = if is_witness { Vec::new() } else { for_alerts };
         let all = [faults::notices(status), for_alerts, shown].concat();
 
-        // A node repeats its notices with its reports, but a witness sends none. It always has one notice,
-        // which says whether it has a fault.
-        let must_repeat = is_witness && all.len() > 1;
+        // A node repeats its notices with its reports, but a witness sends none.
+        let must_repeat = is_witness && !all.is_empty();
         if all == self.published && !must_repeat {
             return None;
         }

@@ -57,8 +57,6 @@ pub enum Fact<'a> {
     // These are the subjects of a `NoticeEntry::Fact`.
     /// It has the condition with this name, which all hosts show.
     Fault { condition: &'a str },
-    /// Whether it has any such condition. The text [`Fact::NO_FAULT`] ends them before they expire.
-    AnyFault,
     /// That condition concerns this group. Without any such fact, it concerns all.
     FaultOfGroup { condition: &'a str, group: &'a str },
     /// The holder advertises other addresses than it has in its file.
@@ -99,9 +97,6 @@ impl Fact<'_> {
     /// Its agent warns of what a takeover would do.
     pub const WOULD_HARM: &'static str = "would-harm";
 
-    /// See [`Fact::AnyFault`].
-    pub const NO_FAULT: &'static str = "none";
-
     /// The number under which it travels.
     pub fn id(self) -> u64 {
         name_hash(&self.to_string())
@@ -138,7 +133,6 @@ impl fmt::Display for Fact<'_> {
             Self::Ipv6Replies { group } => write!(f, "ipv6 replies {group}"),
             Self::FloatingPort { group } => write!(f, "floating port {group}"),
             Self::FaultOfGroup { condition, group } => write!(f, "fault {condition} {group}"),
-            Self::AnyFault => f.write_str("any fault"),
             Self::Fault { condition } => f.write_str(condition),
             Self::OtherAddresses { group } => write!(f, "address-list-differs {group}"),
             Self::DefaultRoute(Family::V4) => f.write_str("default route 4"),
@@ -177,7 +171,6 @@ mod tests {
             (Fact::OwnPorts { group }, "ports g"),
             (Fact::Fault { condition: "disk-failing" }, "disk-failing"),
             (Fact::OtherAddresses { group }, "address-list-differs g"),
-            (Fact::AnyFault, "any fault"),
             (Fact::DefaultRoute(Family::V4), "default route 4"),
             (Fact::DefaultRoute(Family::V6), "default route 6"),
             (Fact::CannotFence { node: "n" }, "cannot-fence n"),

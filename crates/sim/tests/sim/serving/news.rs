@@ -417,13 +417,7 @@ fn a_backup_whose_proxy_keeps_crashing_is_reported_once() {
         (0..12).for_each(|_| crash(&mut story));
         assert!(story.warns(story.used(), "keeps-failing"));
         story.expect(S, ["WARNING"]);
-
-        // If the backup is the first to tell the end, it also names the failures that have yet to expire.
-        story.run(15 * MINUTE).unwrap();
-        let (last, before) = story.receiver.received.split_last().unwrap();
-        let is_partial =
-            |text: &str| text.contains("has ended") && text.contains("failed 12 times");
-        assert!(last.text.starts_with("OK"), "{last:?}");
-        assert!(before.len() <= 1 && before.iter().all(|one| is_partial(&one.text)), "{before:?}");
+        let text = story.expect(15 * MINUTE, ["WARNING", "OK"]);
+        assert!(text.contains("has ended") && text.contains("failed 12 times"), "{text}");
     }
 }
