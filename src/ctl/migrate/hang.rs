@@ -25,10 +25,12 @@ use super::{ignore_signals, rest, say};
 /// How long the hosts may take to report their first results.
 const LIMIT: Duration = Duration::from_secs(20);
 /// With this line, a check moves nothing.
-const ON_TRIAL: &str = "effect = \"warn\"";
+const ON_TRIAL: &str = "effect = \"warn\" # until `vipctl migrate --finish` has tried it";
 
 pub(super) async fn add_check(common: &Common, args: &MigrateArgs) -> Result<(), Failure> {
-    let (config, text) = installed()?;
+    let (installed_config, in_force) = installed()?;
+    let text = without_trial(&in_force);
+    let config = config::parse(&text).map_or(installed_config, |(config, _)| config);
     let tables = rest::checks_for_hang(&config).await;
     if tables.is_empty() {
         return Ok(());
@@ -44,7 +46,7 @@ pub(super) async fn add_check(common: &Common, args: &MigrateArgs) -> Result<(),
     let client = Client::new(common.socket());
     let trial = with_tables(&text, &tables, &format!("\n{ON_TRIAL}"));
     let names = new_names(&config, &trial)?;
-    replace(&client, &text, &trial).await?;
+    replace(&client, &in_force, &trial).await?;
 
     let ask = async || judge(&client.status().await.ok()?, &names);
     let silent = || Err("not every host has reported a result".to_owned());
@@ -78,6 +80,17 @@ fn announcement(tables: &[String]) -> String {
 fn with_tables(text: &str, tables: &[String], more: &str) -> String {
     tables.iter().fold(text.trim_end().to_owned(), |out, table| format!("{out}\n\n{table}{more}"))
         + "\n"
+}
+
+/// The file without the checks that an interrupted run has left on trial.
+fn without_trial(text: &str) -> String {
+    let mut text = text.to_owned();
+    while text.trim_end().ends_with(ON_TRIAL)
+        && let Some(start) = text.rfind("\n[[check]]")
+    {
+        text.truncate(start);
+    }
+    text
 }
 
 /// The checks of `changed` that `old` lacks.
@@ -123,7 +136,21 @@ async fn replace(client: &Client, old: &str, new: &str) -> Result<(), Failure> {
         Err(error) => error.to_string(),
     };
     Err(Failure::Other(format!(
-        "the check is not in force, so a hung proxy still keeps the address: {why}\nRepair that. If the \
-         file ends with that check and {ON_TRIAL}, delete the check. Then repeat this command"
+        "the check is not in force, so a hung proxy still keeps the address: {why}\nRepair that, and \
+         repeat this command"
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_run_begins_without_the_checks_that_were_left_on_trial() {
+        let text = "[[check]]\nname = \"own\"\neffect = \"warn\"\n";
+        let tables = ["[[check]]\nname = \"a\"".to_owned(), "[[check]]\nname = \"b\"".to_owned()];
+
+        assert_eq!(without_trial(&with_tables(text, &tables, &format!("\n{ON_TRIAL}"))), text);
+        assert_eq!(without_trial(text), text);
+    }
 }

@@ -55,9 +55,11 @@ fn on_both_wait(scene: &Scene, condition: &str) {
 fn a_script_that_always_times_out_stops_the_migration_before_the_switch() -> Result {
     let scene = with_stopping_script("too-slow")?;
     scene.type_block(1, "console first");
-    on_both(&scene, "touch /etc/keepalived/slow");
-    scene.machines[0].wait_until("journalctl -u keepalived | grep -q 'Script(page) timed_out'");
+    // If the holder noticed it first, the backup would preempt it for a moment.
+    scene.machines[1].sh("touch /etc/keepalived/slow");
     scene.machines[1].wait_until("vipctl status | grep -q 'check page'");
+    scene.machines[0].sh("touch /etc/keepalived/slow");
+    scene.machines[0].wait_until("journalctl -u keepalived | grep -q 'Script(page) timed_out'");
     scene.wait_served_by("hap1")?;
 
     let from = Stamp::now();
