@@ -8,6 +8,8 @@ use vipd_data::event::drain::DrainGate;
 use vipd_formats::types::{Incarnation, Instant, VoterIx};
 use vipd_formats::wire::peer::connections::Connection;
 
+use super::loans::Loan;
+
 /// Events that may wait. A list that a peer sent is dropped when the queue is full; the peer sends
 /// it again.
 const WAITING: usize = 1024;
@@ -19,7 +21,7 @@ pub(crate) enum ClientEvent {
     /// These connections to these addresses are being closed.
     ConnectionsReset(Vec<IpAddr>, Vec<Connection>),
     /// A list of connections from a peer.
-    PeerConnections { from: VoterIx, run: Incarnation, bytes: Vec<u8> },
+    PeerConnections { from: VoterIx, run: Incarnation, bytes: Loan<Vec<u8>> },
     /// A peer has started, and has no lists yet.
     PeerUp,
     /// This daemon has closed its last connections, and ends when their list is sent.

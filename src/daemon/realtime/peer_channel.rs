@@ -23,6 +23,7 @@ use vipd_linux::net::vrf::Vrfs;
 use vipd_linux::system::clock;
 
 use crate::daemon::mailbox::client_events::ClientEvent;
+use crate::daemon::mailbox::loans::Lender;
 
 use super::builds::Builds;
 use super::event_loop::BUDGET;
@@ -37,6 +38,7 @@ pub(crate) struct PeerChannel {
     answers: Vec<Datagram>,
     voters: Vec<VoterState>,
     builds: Builds,
+    lists: Lender<Vec<u8>>,
     missing: Option<Missing>,
     /// There are new sockets that are not watched yet.
     pub(crate) opened: bool,
@@ -93,6 +95,7 @@ impl PeerChannel {
                 config.voters().map(|voter| voter.id()).collect(),
             ),
             socket,
+            lists: Lender::default(),
             queued: vec![Queue::default(); count],
             dropped: [0; Dropped::ALL.len()],
             sealed: Vec::new(),
@@ -214,7 +217,7 @@ impl PeerChannel {
         each: &mut dyn FnMut(Instant, Event<'static>),
         aside: &mut dyn FnMut(ClientEvent),
     ) -> usize {
-        let Self { channel, socket, dropped, answers, voters, builds, .. } = self;
+        let Self { channel, socket, dropped, answers, voters, builds, lists, .. } = self;
         let taken = socket.receive(path, buffers, BUDGET, &mut |received| {
             let Received { path, bytes, from } = received;
             let now = clock::now();
@@ -227,8 +230,8 @@ impl PeerChannel {
                 Ok(Opened::Record { from, message }) => {
                     each(now, Event::Record(from, Box::new(message)));
                 }
-                Ok(Opened::Connections { from, run, list: bytes }) => {
-                    aside(ClientEvent::PeerConnections { from, run, bytes });
+                Ok(Opened::Connections { from, run, list }) => {
+                    aside(ClientEvent::PeerConnections { from, run, bytes: lists.lend(list) });
                 }
                 Ok(Opened::Up { from, .. }) => {
                     aside(ClientEvent::PeerUp);

@@ -455,6 +455,8 @@ impl ResetReport {
 
 #[cfg(test)]
 mod tests {
+    use crate::daemon::mailbox::loans::Lender;
+
     use super::*;
     use vipd_formats::types::Incarnation;
 
@@ -479,7 +481,7 @@ mod tests {
         state.change_addresses(now, &[(ip, Change::Released)]);
         let mut theirs = ConnectionTable::default();
         theirs.update(now, &held, vec![client(2)]);
-        let bytes = theirs.next(now, true).unwrap().encode();
+        let bytes = Lender::default().lend(theirs.next(now, true).unwrap().encode());
         state.handle(
             now,
             ClientEvent::PeerConnections { from: VoterIx(1), run: Incarnation(1), bytes },
