@@ -1086,7 +1086,9 @@ impl Node {
         let mut is_quiet = false;
         self.host.each_group(out, |group, out| {
             // A backup that waited, too, would seem better than the holder for just as long.
-            group.health.await_rollout(&result.name, rollout_ends_at.filter(|_| group.is_active()));
+            let waits_until = if group.is_active() { rollout_ends_at } else { None };
+            group.health.await_rollout(&result.name, waits_until);
+
             let old = group.health.get(&result.name);
             let old_sign = old.and_then(|check| check.sign);
             let old_servers = old.map(|check| check.servers.clone()).unwrap_or_default();

@@ -84,7 +84,7 @@ impl Body {
             is_primary: json["role"].as_str().map(|role| ["primary", "master"].contains(&role)),
             closed_state,
             streams,
-            followers: followers(&json["replication"]).filter(|_| has_answered),
+            followers: if has_answered { followers(&json["replication"]) } else { None },
             lacks_leader: is_set("cluster_unlocked")
                 && !is_set("pause")
                 && !is_set("failsafe_mode_is_active"),

@@ -37,9 +37,12 @@ impl PeerHealth {
         group: &Group,
         holder: Option<VoterIx>,
     ) -> Stream {
+        if !host.config().follows_primary(&group.config) {
+            return Stream::Flows;
+        }
+
         let mut roles = group.health.checks().iter().filter(|check| check.effect == Effect::Role);
-        let of_replica = roles.find(|check| check.verdict == Some(false));
-        let Some(role) = of_replica.filter(|_| host.config().follows_primary(&group.config)) else {
+        let Some(role) = roles.find(|check| check.verdict == Some(false)) else {
             return Stream::Flows;
         };
         let Some(own) = &role.replication else { return Stream::Unasked };

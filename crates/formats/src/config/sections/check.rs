@@ -691,8 +691,10 @@ impl Probe {
     /// The name that the probe looks up to find its target.
     pub fn host_name(&self) -> Option<&str> {
         let Self::Http(http) = self else { return None };
-        let host = secrets::host(http.urls.first()?).filter(|_| self.target().is_none())?;
-        host.split(':').next()
+        if self.target().is_some() {
+            return None;
+        }
+        secrets::host(http.urls.first()?)?.split(':').next()
     }
 
     /// The port of the proxy on this host, if the probe names it or connects to it as clients do.
