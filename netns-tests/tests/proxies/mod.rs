@@ -27,6 +27,7 @@ mod site;
 mod standing;
 mod stranded;
 mod systemd_proxies;
+mod throttle;
 mod trial;
 mod two_addresses;
 mod unreached;

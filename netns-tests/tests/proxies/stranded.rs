@@ -9,6 +9,7 @@ use netns_tests::three_nodes::VIP;
 use netns_tests::{Error, Host, Result, pause, wait_until};
 
 use super::site::{NGINX, SECOND, Site, TIMEOUT, request};
+use super::throttle::Throttle;
 use crate::common::{status_text, wait_status};
 
 /// Sends each client its own bytes back, until the test ends.
@@ -206,4 +207,57 @@ fn a_new_check_moves_nothing_before_the_backup_has_it_and_then_counts() -> Resul
 
     serve_echo(&site.hosts[backup], 9)?;
     site.wait_holder(backup)
+}
+
+const HAPROXY: &str = "printf 'frontend web\n bind :80\n maxconn 3000\n timeout client 5m\n \
+    http-request return status 204\n' >>/etc/haproxy/haproxy.cfg; systemctl enable --now haproxy";
+
+#[test]
+fn a_haproxy_that_works_off_a_crowd_that_has_left_keeps_the_address_until_it_hangs() -> Result {
+    let site = Site::with("crowd", 2, HAPROXY, "")?;
+    let ((holder, backup), changes) = (site.settle(), site.changes());
+    let kept = site.connect()?;
+
+    // Each of them asks once more as it leaves.
+    let crowd = "import socket, sys, time
+all = [socket.create_connection((sys.argv[1], 80)) for _ in range(1900)]
+print('connected', flush=True); time.sleep(4)
+for one in all: one.send(b'GET / HTTP/1.1\\r\\nHost: a\\r\\n\\r\\n' * 3); one.shutdown(socket.SHUT_WR)
+time.sleep(60)";
+    let script = site.client.write("crowd.py", crowd)?.display().to_string();
+    let argv = ["prlimit", "--nofile=4096", "python3", &script, &VIP.to_string()];
+    let clients = site.client.spawn("crowd", &argv)?;
+    wait_until("the crowd", TIMEOUT, || Ok(clients.log().contains("connected")))?;
+
+    let throttle = Throttle { machine: &site.machines[holder], unit: "haproxy", lab: &site.lab };
+    throttle.begin();
+    let began = Instant::now();
+    let mut result = Ok(());
+    while result.is_ok() && began.elapsed() < 25 * SECOND {
+        result = request(&kept, TIMEOUT);
+        pause(5 * SECOND);
+    }
+    throttle.end();
+    result.expect("an answer");
+    assert_eq!(site.changes(), changes);
+
+    site.machines[holder].sh("systemctl kill -s STOP haproxy");
+    site.wait_holder(backup)
+}
+
+#[test]
+fn a_second_haproxy_outside_the_unit_is_a_warning_and_a_reload_is_none() -> Result {
+    let site = Site::with("twin", 2, HAPROXY, "")?;
+    let (_, backup) = site.settle();
+    let machine = &site.machines[backup];
+
+    machine.sh("systemctl reload haproxy; sleep 3");
+    assert!(status_text(machine).starts_with("OK"));
+
+    machine
+        .sh("systemd-run -q -u script haproxy -f /etc/haproxy/haproxy.cfg -sf $(pgrep -n haproxy)");
+    wait_status(machine, "a program outside haproxy.service")?;
+
+    machine.sh("systemctl stop script; systemctl restart haproxy");
+    wait_until("OK", TIMEOUT, || Ok(status_text(machine).starts_with("OK"))).map(drop)
 }

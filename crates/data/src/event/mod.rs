@@ -958,4 +958,6 @@ pub enum ProxyNotice {
     NoProcess(Box<str>),
     /// The unit has refused its last reload, so it probably would not start either.
     ReloadFailed,
+    /// A program outside the unit listens at this address of the unit, too.
+    Twin(SocketAddr),
 }

@@ -496,6 +496,15 @@ impl Proxy<'_> {
                 "It serves with its earlier configuration, and may not start after a crash or a reboot",
                 format!("{}. After the repair, run `systemctl reload {proxy}`", self.read_log()),
             ),
+            ProxyState::Notice(ProxyNotice::Twin(address)) => warn(
+                Name::ProxyNotice,
+                format!("a program outside {proxy} also listens on {address}"),
+                "It gets a part of the clients, and vipd does not watch it",
+                format!(
+                    "End it, and run `systemctl restart {proxy}`. If a script has started it as a reload, let \
+                     that run `systemctl reload {proxy}`"
+                ),
+            ),
             ProxyState::Notice(ProxyNotice::Enabled) => warn(
                 Name::ProxyNotice,
                 format!("{proxy} is enabled, so systemd starts it at boot"),

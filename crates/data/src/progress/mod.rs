@@ -7,7 +7,7 @@ mod look;
 mod servers;
 mod watched;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use vipd_formats::types::Instant;
@@ -79,6 +79,9 @@ pub struct Progress {
     /// When the last look was taken, also if nobody waited, and how long after the one before it.
     looked_at: Option<Instant>,
     unseen_for: Duration,
+    /// The connections whose clients had left at the last look, and whether the proxy has closed any since.
+    abandoned: BTreeSet<u64>,
+    has_tidied_up: bool,
 }
 
 /// The times by which a proxy is judged.
@@ -125,6 +128,7 @@ impl Progress {
         self.measure_effort(look, times);
         let has_shrunk = self.follow_queues(look);
         let has_first_left = self.follow_first_in_line(look);
+        self.follow_abandoned(look);
 
         // A client also leaves the line when it gives up, so that is no recovery from a hang.
         let has_run = self.effort != Effort::None;
@@ -144,8 +148,9 @@ impl Progress {
         // Clients with a steady pace may always be served in the pause between two requests.
         let serves_clients = look.serves_clients(waited.max(self.unseen_for));
         if !self.is_suspicious() {
-            // It has accepted the request, so it is not at a limit. It may still be overloaded.
-            return serves_clients;
+            // It has accepted the request, so it is not at a limit. It may still be overloaded, or be working
+            // off a crowd that has left.
+            return serves_clients || self.has_tidied_up;
         }
 
         // After a reload, the old workers go on serving their clients while the new one hangs.
@@ -216,6 +221,15 @@ impl Progress {
 
     fn neglects_clients(&self, look: &Look) -> bool {
         look.neglects_clients(self.asleep_for.max(self.workers_asleep_for))
+    }
+
+    fn follow_abandoned(&mut self, look: &Look) {
+        let abandoned = look.on(Side::Accepted).filter(|one| one.closed_ago.is_some());
+        let before = std::mem::replace(&mut self.abandoned, abandoned.map(|one| one.id).collect());
+
+        // The kernel also ends connections by itself, and the master of a stopped worker runs now and then.
+        let has_run = self.effort != Effort::None && self.workers_asleep_for.is_zero();
+        self.has_tidied_up = has_run && !before.is_subset(&self.abandoned);
     }
 
     fn measure_effort(&mut self, look: &Look, times: Times) {

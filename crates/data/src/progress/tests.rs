@@ -253,3 +253,27 @@ fn a_proxy_that_accepts_everybody_and_answers_nobody_has_no_excuse() {
         assert_eq!(progress.excuses_silence(&look, S), is_answered);
     }
 }
+
+#[test]
+fn a_proxy_that_works_off_clients_who_have_left_is_busy_and_one_that_leaves_them_is_not() {
+    for (cpu, closed_each_second, is_excused) in
+        [(HEAVY, 2, true), (HEAVY, 0, false), (ASLEEP, 2, false)]
+    {
+        let at = |second: u32| {
+            let gone =
+                (u64::from(second) * closed_each_second..10).map(|id| Connection { id, ..GONE });
+            let connections = gone.chain([Connection { id: 99, ..ASKING }]).collect();
+            Look {
+                connections,
+                listeners: Vec::new(),
+                is_unanswered: true,
+                ..look(second, cpu, &[])
+            }
+        };
+
+        let mut progress = Progress::default();
+        progress.judge(&at(0), TIMES);
+        progress.judge(&at(1), TIMES);
+        assert_eq!(progress.excuses_silence(&at(1), S), is_excused, "{cpu:?} {closed_each_second}");
+    }
+}

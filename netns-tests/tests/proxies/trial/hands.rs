@@ -1,7 +1,5 @@
 //! Does to the hosts what a story says, and repairs it.
 
-use std::fs;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use netns_tests::three_nodes::VIP;
@@ -13,9 +11,8 @@ use super::files::{
 use super::stage::{CLIENT, Stage, add_rule, first_file, nft, own_address};
 use super::story::{Disturbance, Feature, Proxy, Story};
 use crate::common::status_text;
+use crate::proxies::throttle::Throttle;
 
-/// The hierarchy of the processor controller, on a machine with control groups of version 1.
-const OLD_CPU_GROUPS: &str = "/sys/fs/cgroup/cpu";
 /// How long the application takes to restart, and how long a deployment then waits.
 const DEPLOY_TIME: Duration = Duration::from_secs(6);
 
@@ -42,7 +39,7 @@ impl<'a> Hands<'a> {
         // The proxy may still suffer from the step before, so its commands may fail.
         let run = |command: &str| drop(machines[n].sh(&format!("({command}) || true")));
         match disturbance {
-            Disturbance::Load => self.limit_processor(n),
+            Disturbance::Load => self.throttle(n).begin(),
             Disturbance::Fill => {}
             Disturbance::Reload => self.reload(n),
             Disturbance::SlowReload => {
@@ -140,7 +137,7 @@ impl<'a> Hands<'a> {
         let unit = story.proxy.unit();
 
         match disturbance {
-            Disturbance::Load => self.free_processor(n),
+            Disturbance::Load => self.throttle(n).end(),
             Disturbance::SlowReload
             | Disturbance::FailedReload
             | Disturbance::CrashWithBrokenFile => {
@@ -241,45 +238,8 @@ impl<'a> Hands<'a> {
         self.stage.machines[n].sh(&format!("systemctl reload --no-block {unit} || true"));
     }
 
-    /// Leaves the proxy a hundredth of a processor.
-    fn limit_processor(&self, n: usize) {
-        let machine = &self.stage.machines[n];
-        let unit = self.stage.story.proxy.unit();
-        if !Path::new(OLD_CPU_GROUPS).exists() {
-            machine.sh(&format!("systemctl set-property --runtime {unit} CPUQuota=1%"));
-            return;
-        }
-
-        // The systemd of a container gets no controller of version 1.
-        let group = self.cpu_group(n);
-        fs::create_dir(&group).expect("a control group");
-        fs::write(group.join("cpu.cfs_quota_us"), "1000").expect("a quota");
-        let of_unit = format!("/sys/fs/cgroup/unified/system.slice/{unit}.service");
-        move_processes(&machine.path(&of_unit), &group);
-    }
-
-    fn free_processor(&self, n: usize) {
-        let machine = &self.stage.machines[n];
-        let unit = self.stage.story.proxy.unit();
-        if !Path::new(OLD_CPU_GROUPS).exists() {
-            machine.sh(&format!("systemctl set-property --runtime {unit} CPUQuota="));
-            return;
-        }
-
-        let group = self.cpu_group(n);
-        fs::write(group.join("cpu.cfs_quota_us"), "-1").expect("no quota");
-        move_processes(&group, Path::new(OLD_CPU_GROUPS));
-        let _ = fs::remove_dir(group);
-    }
-
-    fn cpu_group(&self, n: usize) -> PathBuf {
-        Path::new(OLD_CPU_GROUPS).join(format!("{}-{n}", self.stage.lab.prefix()))
-    }
-}
-
-fn move_processes(from: &Path, to: &Path) {
-    for pid in fs::read_to_string(from.join("cgroup.procs")).unwrap_or_default().lines() {
-        // The process may have ended.
-        let _ = fs::write(to.join("cgroup.procs"), pid);
+    fn throttle(&self, n: usize) -> Throttle<'_> {
+        let Stage { story, machines, lab, .. } = self.stage;
+        Throttle { machine: &machines[n], unit: story.proxy.unit(), lab }
     }
 }

@@ -12,6 +12,7 @@ mod jobs;
 mod probe;
 pub mod root_helper;
 mod snapshot;
+mod twin;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -262,6 +263,9 @@ impl Unit {
         let mut findings = now.findings(self.settings.active_only);
         if let Some(parts) = now.stand_ins(&session.id).filter(|parts| !parts.is_empty()) {
             findings.push(ProxyNotice::NoProcess(parts.join(" or ").into()));
+        }
+        if now.running().is_some() {
+            findings.extend(twin::shared_address(&session.id).await.map(ProxyNotice::Twin));
         }
         self.awaits_thaw &= now.is_frozen;
         if self.reported.iter().any(|notice| !findings.contains(notice)) {

@@ -1,0 +1,30 @@
+//! Finds a second proxy beside that of the unit, as a reload with `haproxy -sf` outside systemd leaves one.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use vipd_data::progress::Listener;
+
+use crate::net::sockdiag;
+use crate::system::cgroup::Cgroup;
+
+/// The news that the unit runs waits for this look.
+const LIMIT: Duration = Duration::from_millis(100);
+
+/// An address at which both the unit and another program listen.
+pub(super) async fn shared_address(unit: &str) -> Option<SocketAddr> {
+    let unit = unit.to_owned();
+    timeout(LIMIT, spawn_blocking(move || find(&unit))).await.ok()?.ok()?
+}
+
+fn find(unit: &str) -> Option<SocketAddr> {
+    let cgroup = Cgroup::of_unit(unit).ok()?.id;
+    let all = sockdiag::proxy::listeners().ok()?;
+    let (own, others): (Vec<Listener>, Vec<Listener>) =
+        all.into_iter().partition(|one| one.cgroup == Some(cgroup));
+
+    let is_shared = |address: &SocketAddr| others.iter().any(|other| other.address == *address);
+    own.iter().map(|one| one.address).find(is_shared)
+}
