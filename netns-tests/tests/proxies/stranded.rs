@@ -255,7 +255,7 @@ fn a_second_haproxy_outside_the_unit_is_a_warning_and_a_reload_is_none() -> Resu
     assert!(status_text(machine).starts_with("OK"));
 
     machine
-        .sh("systemd-run -q -u script haproxy -f /etc/haproxy/haproxy.cfg -sf $(pgrep -n haproxy)");
+        .sh("systemd-run -q -u script -p Type=forking haproxy -f /etc/haproxy/haproxy.cfg -sf $(pgrep -n haproxy)");
     wait_status(machine, "a program outside haproxy.service")?;
 
     machine.sh("systemctl stop script; systemctl restart haproxy");
