@@ -254,6 +254,13 @@ fn a_second_haproxy_outside_the_unit_is_a_warning_and_a_reload_is_none() -> Resu
     machine.sh("systemctl reload haproxy; sleep 3");
     assert!(status_text(machine).starts_with("OK"));
 
+    // Another HAProxy may have the same port on an interface of its own.
+    machine.sh("printf 'listen other\\n bind :80 interface lo\\n' >/run/other.cfg");
+    machine.sh("systemd-run -q -u other -p Type=forking haproxy -D -q -f /run/other.cfg");
+    machine.sh("systemctl reload haproxy; sleep 3");
+    assert!(status_text(machine).starts_with("OK"));
+    machine.sh("systemctl stop other");
+
     machine
         .sh("systemd-run -q -u script -p Type=forking haproxy -f /etc/haproxy/haproxy.cfg -sf $(pgrep -n haproxy)");
     wait_status(machine, "a program outside haproxy.service")?;

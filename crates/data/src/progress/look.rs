@@ -50,6 +50,8 @@ pub struct Listener {
     pub id: u64,
     /// Its address.
     pub address: SocketAddr,
+    /// The index of the only interface on which it accepts clients, or 0.
+    pub interface: u32,
     /// Whether it is a socket of IPv6 that also takes clients of IPv4.
     pub is_dual_stack: bool,
     /// The control group in which it was opened.

@@ -37,6 +37,7 @@ fn look(second: u32, cpu: Duration, connections: &[Connection]) -> Look {
         listeners: vec![Listener {
             id: 1,
             address,
+            interface: 0,
             is_dual_stack: false,
             cgroup: None,
             waiting: 5,

@@ -18,6 +18,8 @@ use super::{
 /// The offsets of `idiag_cookie` and `idiag_wqueue` in `struct inet_diag_msg`.
 const COOKIE_AT: usize = 44;
 const UNSENT_AT: usize = 60;
+/// The offset of `idiag_if` in `struct inet_diag_msg`.
+const INTERFACE_AT: usize = 40;
 /// The offsets of `tcpi_last_ack_recv` and `tcpi_bytes_acked` in `struct tcp_info`.
 const LAST_ACK_AT: usize = 56;
 const ACKED_AT: usize = 120;
@@ -103,6 +105,7 @@ pub fn read_listener(message: &[u8]) -> Option<Listener> {
     Some(Listener {
         id: u64_value(message.get(COOKIE_AT..)?)?,
         address: SocketId::read(message)?.local(),
+        interface: u32_value(message.get(INTERFACE_AT..)?)?,
         is_dual_stack: attribute(message.get(ATTRIBUTES_AT..)?, V6_ONLY) == Some(&[0]),
         cgroup: attribute(message.get(ATTRIBUTES_AT..)?, CGROUP).and_then(u64_value),
         waiting: u32_value(message.get(UNREAD_AT..)?)?,

@@ -13,7 +13,7 @@ use crate::system::cgroup::Cgroup;
 /// The news that the unit runs waits for this look.
 const LIMIT: Duration = Duration::from_millis(100);
 
-/// An address at which both the unit and another program listen.
+/// An address at which both the unit and another program listen, on the same interfaces.
 pub(super) async fn shared_address(unit: &str) -> Option<SocketAddr> {
     let unit = unit.to_owned();
     timeout(LIMIT, spawn_blocking(move || find(&unit))).await.ok()?.ok()?
@@ -25,6 +25,7 @@ fn find(unit: &str) -> Option<SocketAddr> {
     let (own, others): (Vec<Listener>, Vec<Listener>) =
         all.into_iter().partition(|one| one.cgroup == Some(cgroup));
 
-    let is_shared = |address: &SocketAddr| others.iter().any(|other| other.address == *address);
-    own.iter().map(|one| one.address).find(is_shared)
+    let place = |one: &Listener| (one.address, one.interface);
+    let is_shared = |one: &&Listener| others.iter().any(|other| place(other) == place(one));
+    own.iter().find(is_shared).map(|one| one.address)
 }
