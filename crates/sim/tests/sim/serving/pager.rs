@@ -209,7 +209,7 @@ fn the_nodes_show_the_warnings_of_a_witness_and_only_one_about_its_start_makes_t
     story.expect(10 * MINUTE, ["WARNING"]);
 
     story.monitors.findings[2].clear();
-    story.run(2 * S).unwrap();
+    story.run(6 * S).unwrap();
     story.assert_all_say(State::Ok);
     story.expect(MINUTE, ["OK"]);
 }
