@@ -4,6 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use vipd_formats::config::{Check, Effect, HookKind, Probe};
+use vipd_import::REQUIRED_FOR_NOW;
 
 use super::{Imported, PAIR, instance};
 use crate::scratch::Dir;
@@ -187,7 +188,14 @@ fn a_script_with_a_weight_that_stops_keepalived_leaves_the_address_with_one_host
         let arguments = [&PAIR[..], &["--keep", "lb2"]].concat();
         let made = Imported::run(&[("k.conf", text.as_bytes()), ("probe", SCRIPT)], &arguments);
         assert_eq!(made.config().checks[0].effect, effect, "{more}");
+        assert!(!made.file("vipd.toml").contains(REQUIRED_FOR_NOW), "{more}");
     }
+
+    // Nor would one that has yet to be migrated.
+    let text = with_script("script /etc/keepalived/probe\nweight 2", "nopreempt");
+    let made = Imported::run(&[("k.conf", text.as_bytes()), ("probe", SCRIPT)], &PAIR);
+    assert_eq!(made.config().checks[0].effect, Effect::Require);
+    assert!(made.file("vipd.toml").contains(REQUIRED_FOR_NOW));
 }
 
 #[test]

@@ -32,6 +32,8 @@ pub(super) struct Table {
     pub(super) label: String,
     pub(super) comment: &'static str,
     pub(super) keys: Vec<(String, Value)>,
+    /// A key with a comment, which is written as it is.
+    pub(super) last_line: &'static str,
     /// The keys that have a list of tables.
     pub(super) lists: Vec<(&'static str, Vec<Table>)>,
 }

@@ -169,6 +169,7 @@ pub(super) fn render(plan: &Plan) -> (String, Vec<(Span, Part)>) {
             }
             out.push_str("]\n");
         }
+        out.push_str(table.last_line);
     }
     (out, parts)
 }

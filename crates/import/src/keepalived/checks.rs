@@ -135,6 +135,7 @@ fn table(
     }
     match effect {
         Effect::Require => table.set("effect", "require"),
+        Effect::RequireForNow => table.last_line = crate::REQUIRED_FOR_NOW,
         Effect::Disqualify => {}
         Effect::Score(weight) => {
             table.set("effect", "score");

@@ -23,6 +23,8 @@ const MAX_COMPARED: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Effect {
     Require,
+    /// `Require` until the migration is finished, and then `Disqualify`.
+    RequireForNow,
     Disqualify,
     Score(u32),
 }
@@ -64,21 +66,24 @@ pub(super) fn effect(
 /// could stop anything, so a slow application never took the address from all hosts.
 fn of_stopping(hosts: &[Host], group: &Group<'_>, track: &Track, notes: &mut Notes) -> Effect {
     // A keepalived with `nopreempt` waits until the holder leaves, and serves while the script is slow.
-    let waits = |(host, member): (&Host, Option<&Instance>)| {
-        !host.is_node && member.is_some_and(|member| member.nopreempt)
-    };
-    if hosts.iter().zip(group.members.iter().copied()).any(waits) {
+    let waits = |member: &Option<&Instance>| member.is_some_and(|member| member.nopreempt);
+    if hosts.iter().zip(&group.members).any(|(host, member)| !host.is_node && waits(member)) {
         return Effect::Require;
     }
+    let (since, effect) = if group.members.iter().any(waits) {
+        ("after `vipctl migrate --finish`, ", Effect::RequireForNow)
+    } else {
+        ("", Effect::Disqualify)
+    };
 
     let text = format!(
         "{}: a host on which it fails or times out gives way to one on which it passes. If it fails on \
-         all hosts, one still serves, whereas keepalived had stopped everywhere. If such a host must not \
-         serve, as the replica of a database, give the check `effect = \"require\"`",
+         all hosts, {since}one still serves, whereas keepalived had stopped everywhere. If such a host \
+         must not serve, as the replica of a database, give the check `effect = \"require\"`",
         track.id.1
     );
     notes.changed(&track.at, text);
-    Effect::Disqualify
+    effect
 }
 
 /// If keepalived ignores a script on one host for lack of its user, it probably does on a host whose users

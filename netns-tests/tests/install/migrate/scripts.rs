@@ -12,11 +12,10 @@ const ASK: &str = "/etc/keepalived/ask";
 const ASKS: &str = "#!/bin/sh\n[ -e /etc/keepalived/slow ] && sleep 9\n\
                     [ -e /etc/keepalived/broken ] && systemctl stop keepalived\nexit 0\n";
 
-fn with_stopping_script(label: &str) -> Result<Scene> {
+fn with_stopping_script(label: &str, more: &str) -> Result<Scene> {
     let script = format!("vrrp_script page {{\nscript {ASK}\ninterval 2\nweight 2\n}}\n");
-    let file = |priority| {
-        script.clone() + &instance("web", VIP.into(), priority, "track_script {\npage\n}")
-    };
+    let more = format!("{more}\ntrack_script {{\npage\n}}");
+    let file = |priority| script.clone() + &instance("web", VIP.into(), priority, &more);
     Scene::with_scripts(label, [file(101), file(100)], &[(ASK, ASKS)])
 }
 
@@ -26,7 +25,7 @@ fn on_both(scene: &Scene, command: &str) {
 
 #[test]
 fn a_slow_application_leaves_the_address_and_a_broken_one_moves_it() -> Result {
-    let scene = with_stopping_script("slow")?;
+    let scene = with_stopping_script("slow", "")?;
     scene.type_block(1, "console first");
     scene.type_block(0, "console next");
     scene.wait_served_by("hap1")?;
@@ -45,6 +44,34 @@ fn a_slow_application_leaves_the_address_and_a_broken_one_moves_it() -> Result {
     scene.wait_served_by("hap2")
 }
 
+#[test]
+fn a_keepalived_that_does_not_preempt_replaces_a_migrated_holder_whose_script_fails() -> Result {
+    let scene = with_stopping_script("waits", "nopreempt")?;
+    scene.type_block(1, "console first");
+    scene.machines[0].sh("systemctl restart keepalived");
+    scene.wait_served_by("hap2")?;
+
+    scene.machines[1].sh("touch /etc/keepalived/broken");
+    scene.wait_served_by("hap1")?;
+    scene.machines[1].sh("rm /etc/keepalived/broken");
+    scene.machines[1].wait_until("! vipctl status | grep -q 'check page'");
+    scene.type_block(0, "console next");
+    scene.wait_served_by("hap2")?;
+    scene.machines[0].sh("vipctl wait");
+
+    let from = Stamp::now();
+    scene.type_block(0, "console finish");
+    on_both(&scene, "touch /etc/keepalived/slow");
+    on_both_wait(&scene, "! vipctl status");
+    pause(Duration::from_secs(15));
+    scene.monitor.assert_undisturbed(
+        "the end of the migration, and a slow application",
+        "hap2",
+        from,
+    );
+    Ok(())
+}
+
 fn on_both_wait(scene: &Scene, condition: &str) {
     for machine in &scene.machines {
         machine.wait_until(condition);
@@ -53,7 +80,7 @@ fn on_both_wait(scene: &Scene, condition: &str) {
 
 #[test]
 fn a_script_that_always_times_out_stops_the_migration_before_the_switch() -> Result {
-    let scene = with_stopping_script("too-slow")?;
+    let scene = with_stopping_script("too-slow", "")?;
     scene.type_block(1, "console first");
     // If the holder noticed it first, the backup would preempt it for a moment.
     scene.machines[1].sh("touch /etc/keepalived/slow");
