@@ -234,6 +234,34 @@ fn the_playbook_works_with_the_ansible_of_debian_13() -> Result {
     playbook_sets_up_two_hosts(&unfriendly::root_of_debian_13(), "core 2.19")
 }
 
+#[test]
+fn the_playbook_sets_up_two_hosts_with_haproxy() -> Result {
+    let pair = WebServers::boot("ansible-haproxy", 2)?;
+    for machine in &pair.machines {
+        unfriendly::allow_root_ssh(machine);
+        machine.sh(
+            "cp /home/admin/*.deb /root/; ufw disable
+             sed -i '/\\[::\\]/d; s/listen 80/listen 8000/' /etc/nginx/sites-enabled/default; systemctl restart nginx
+             printf 'listen site\\n bind :80\\n server a 127.0.0.1:8000 check\\n' >>/etc/haproxy/haproxy.cfg
+             systemctl enable --now haproxy",
+        );
+    }
+
+    let controller = &pair.machines[0];
+    controller.sh("echo 'password of the test' >/root/.vault-password");
+    let page = blocks(&document("docs/guides/hosts.md"), "## Ansible");
+    for step in ["files", "haproxy", "key", "play"] {
+        run(controller, &block(&page, &format!("console {step}")));
+    }
+    pair.machines.iter().try_for_each(crate::common::wait_ok_and_safe)?;
+
+    // Only the check of the admin socket finds a holder without servers.
+    let holder = pair.holder()?;
+    pair.machines[holder].sh("systemctl stop nginx");
+    assert_eq!(pair.holder()?, 1 - holder);
+    Ok(())
+}
+
 fn playbook_sets_up_two_hosts(rootfs: &Rootfs, version: &str) -> Result {
     let pair = WebServers::boot_from(rootfs, "ansible", 2)?;
     for machine in &pair.machines {

@@ -243,6 +243,60 @@ fn renew_certificate(machine: &Machine, days: u32) {
 }
 
 #[test]
+fn a_pair_with_haproxy_gets_its_certificates_and_serves_https() -> Result {
+    const HEADING: &str = "## HTTPS with HAProxy";
+    const SITE: &str =
+        "listen site\n bind :443 ssl crt /etc/haproxy/site.pem\n server a 127.0.0.1:8000 check\n";
+
+    let pair = Cluster::start("haproxy", 2, &document("conf/ansible/vipd.toml"))?;
+    let commands = recipe_block(HEADING, "console");
+    let install = commands.lines().next().expect("a command");
+    for machine in &pair.machines {
+        write(machine, "/root/sections", &recipe_block(HEADING, "haproxy"));
+        write(machine, "/home/admin/deploy-certificate", &recipe_block(HEADING, "sh"));
+        type_line(machine, install);
+        machine.sh(
+            "systemctl stop vipd; sed -i '/\\[::\\]/d; s/listen 80/listen 8000/' /etc/nginx/sites-enabled/default
+             systemctl restart nginx; ufw allow 443,8402/tcp
+             cat /root/sections >>/etc/haproxy/haproxy.cfg; systemctl enable --now haproxy",
+        );
+
+        machine.sh("mkdir /root/lineage; cd /root/lineage
+             openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=www.example.com -days 90 \
+             -keyout privkey.pem -out fullchain.pem
+             RENEWED_LINEAGE=$PWD /usr/local/sbin/deploy-certificate");
+        write(machine, "/root/sections", SITE);
+        write(machine, "/etc/vipd/vipd.toml", &recipe_file("https-haproxy"));
+        machine.sh("cat /root/sections >>/etc/haproxy/haproxy.cfg; systemctl restart haproxy");
+    }
+    pair.machines.iter().for_each(|machine| drop(machine.sh("systemctl start vipd")));
+    pair.wait_ready();
+    pair.wait_ok_and_safe()?;
+
+    let request =
+        format!(r"printf 'GET / HTTP/1.0\r\n\r\n' | openssl s_client -quiet -connect {FIRST}:443");
+    let answer = pair.client.run(&["sh", "-c", &request])?;
+    assert!(answer.stdout.starts_with(b"HTTP/1.1 200"), "{answer:?}");
+
+    // HAProxy tries the hosts in turn, so one request might reach the right one by chance.
+    let certbot =
+        format!("pid /run/certbot.pid; daemon off; events {{}} http {{ {FAKE_CERTBOT} }}");
+    for machine in &pair.machines {
+        write(machine, "/etc/certbot.conf", &certbot);
+        machine.sh("systemd-run -u certbot nginx -c /etc/certbot.conf");
+        machine.wait_until("ss -ltn | grep -q ':8402 '");
+        for _ in 0..4 {
+            let path = "/.well-known/acme-challenge/token";
+            let proof =
+                http::get_path(&pair.client, (FIRST, 80).into(), path, 5 * REQUEST_TIMEOUT)?;
+            assert_eq!(proof, "proof");
+        }
+        machine.sh("systemctl stop certbot");
+    }
+    pair.wait_ok_and_safe()
+}
+
+#[test]
 fn a_pair_with_two_services_is_safe() -> Result {
     let file = recipe_file("web-and-dns");
     let pair = Cluster::start_from(&unfriendly::root_with_dns(), "two-services", 2, &file)?;

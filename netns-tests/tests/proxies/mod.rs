@@ -32,3 +32,4 @@ mod trial;
 mod two_addresses;
 mod unreached;
 mod watching;
+mod witness_to_node;
