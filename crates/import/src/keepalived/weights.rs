@@ -66,11 +66,11 @@ pub(super) fn effect(
 /// could stop anything, so a slow application never took the address from all hosts.
 fn of_stopping(hosts: &[Host], group: &Group<'_>, track: &Track, notes: &mut Notes) -> Effect {
     // A keepalived with `nopreempt` waits until the holder leaves, and serves while the script is slow.
-    let waits = |member: &Option<&Instance>| member.is_some_and(|member| member.nopreempt);
-    if hosts.iter().zip(&group.members).any(|(host, member)| !host.is_node && waits(member)) {
+    let waits = |member: Option<&Instance>| member.is_some_and(|member| member.nopreempt);
+    if hosts.iter().zip(&group.members).any(|(host, member)| !host.is_node && waits(*member)) {
         return Effect::Require;
     }
-    let (since, effect) = if group.members.iter().any(waits) {
+    let (since, effect) = if group.members.iter().copied().any(waits) {
         ("after `vipctl migrate --finish`, ", Effect::RequireForNow)
     } else {
         ("", Effect::Disqualify)
