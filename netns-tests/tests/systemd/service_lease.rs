@@ -149,13 +149,13 @@ fn machine(name: &str, namespace: &str, config: &str) -> nspawn::Host {
 fn clients_do_not_notice_a_restart() -> Result {
     let cluster = ServiceCluster::start("restart", None)?;
     let holder = cluster.holder();
-    // As on a busy host. Only the lease of two seconds outlasts such a restart.
-    let slow = b"[Service]\nExecStartPre=/bin/sleep 0.6\n";
+    // Each restart takes at least as long as on a busy host. Only the lease of two seconds outlasts that.
+    let slow = b"[Service]\nExecStartPre=+/usr/bin/flock /run/busy true\n";
     holder.write("/etc/systemd/system/vipd.service.d/slow.conf", slow, 0o644).expect("a file");
     holder.sh("systemctl daemon-reload");
     let from = Stamp::now();
     for _ in 0..3 {
-        holder.sh("systemctl restart vipd.service");
+        holder.sh("flock /run/busy sleep 0.9 & systemctl restart vipd.service");
         pause(PATIENT_LEASE);
         println!("{}: {}", holder.name(), phases(holder));
     }
