@@ -62,3 +62,38 @@ fn the_printed_rules_for_the_hosts_hide_no_loss_of_the_rule_for_clients() -> Res
     second.sh(&format!("echo {token} | vipctl join"));
     assert_loss_is_noticed(&site)
 }
+
+#[test]
+fn a_first_ipv6_address_comes_with_its_firewall_rule_and_the_way_to_cut_nobody() -> Result {
+    let rules = "ip saddr 192.168.34.0/24 accept\nmeta l4proto 58 accept";
+    let setup = format!("{NGINX}\n{}", firewall(rules));
+    let root = Rootfs::ensure_tunable().expect("a root file system");
+    let site = Site::start(&Plan { root: Some(&root), ..Plan::pair("first-ipv6", &setup) })?;
+    let first = &site.machines[0];
+    let plan = |address: &str| {
+        first.sh(&format!(
+            "sed 's,^addresses = \\[,&\"{address}\"\\, ,' /etc/vipd/vipd.toml >/root/new
+             vipctl apply --dry-run /root/new 2>&1"
+        ))
+    };
+
+    let printed = plan("192.168.34.86/24");
+    assert!(
+        printed.contains("+ address 192.168.34.86/24") && !printed.contains("nft"),
+        "{printed}"
+    );
+
+    let printed = plan("fd00:34::85/64");
+    assert!(printed.contains("+ address fd00:34::85/64"), "{printed}");
+    assert!(!printed.contains("+ address fe80"), "{printed}");
+    assert!(printed.contains("a group of their own"), "{printed}");
+
+    let rule = printed.lines().find_map(|line| line.strip_prefix("  sudo ")).expect("a rule");
+    for machine in &site.machines {
+        machine.sh(rule);
+    }
+    first.sh("vipctl apply --yes /root/new");
+    site.settle();
+    assert!(first.sh("vipctl doctor 2>&1 || true").contains("adverts for IPv6 were not tested"));
+    Ok(())
+}

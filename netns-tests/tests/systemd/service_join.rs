@@ -154,6 +154,34 @@ fn a_new_host_joins_with_a_token_that_works_once() -> Result {
     Ok(())
 }
 
+#[test]
+fn a_join_whose_inviting_vipd_is_killed_succeeds_as_its_message_advises() -> Result {
+    let lab = Lab::new("broken-join")?;
+    let (machines, _hosts) = machines(&lab, 3)?;
+    let [one, _, new] = &*machines else { panic!("three hosts") };
+    let held_start = b"[Service]\n\
+        ExecStartPre=+/bin/sh -c 'touch /run/starting; until [ -e /run/go ]; do sleep 0.1; done'\n";
+    new.write("/etc/systemd/system/vipd.service.d/held.conf", held_start, 0o644).expect("a file");
+    new.sh("systemctl daemon-reload");
+
+    invite(one, new, "hap3 192.168.34.134");
+    let printed = thread::scope(|scope| {
+        let join = scope.spawn(|| new.sh("! vipctl join </root/token 2>&1"));
+        new.wait_until("[ -e /run/starting ]");
+        one.sh("systemctl kill -s KILL --kill-who=main vipd");
+        new.sh("touch /run/go");
+        join.join().expect("the output of join")
+    });
+    assert!(printed.contains("new token") && !printed.contains("same token"), "{printed}");
+
+    new.sh("! vipctl wait --timeout 5");
+    one.sh(SAME_FILE);
+    invite(one, new, "hap3 192.168.34.134");
+    new.sh("vipctl join </root/token 2>&1");
+    wait_until_well(new);
+    Ok(())
+}
+
 /// Three hosts with a lease.
 fn three_machines(lab: &Lab) -> Result<(Vec<nspawn::Host>, Vec<Host>)> {
     let (machines, hosts) = machines(lab, 3)?;
