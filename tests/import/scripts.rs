@@ -183,7 +183,11 @@ fn a_script_with_a_weight_that_stops_keepalived_leaves_the_address_with_one_host
     }
 
     // A keepalived that does not preempt would never replace a holder that only gives way.
-    for (more, effect) in [("nopreempt", Effect::Require), ("", Effect::Disqualify)] {
+    for (more, effect) in [
+        ("nopreempt", Effect::Require),
+        ("preempt_delay 30", Effect::Require),
+        ("", Effect::Disqualify),
+    ] {
         let text = with_script("script /etc/keepalived/probe\nweight 2", more);
         let arguments = [&PAIR[..], &["--keep", "lb2"]].concat();
         let made = Imported::run(&[("k.conf", text.as_bytes()), ("probe", SCRIPT)], &arguments);
@@ -192,10 +196,12 @@ fn a_script_with_a_weight_that_stops_keepalived_leaves_the_address_with_one_host
     }
 
     // Nor would one that has yet to be migrated.
-    let text = with_script("script /etc/keepalived/probe\nweight 2", "nopreempt");
-    let made = Imported::run(&[("k.conf", text.as_bytes()), ("probe", SCRIPT)], &PAIR);
-    assert_eq!(made.config().checks[0].effect, Effect::Require);
-    assert!(made.file("vipd.toml").contains(REQUIRED_FOR_NOW));
+    for more in ["nopreempt", "preempt_delay 30"] {
+        let text = with_script("script /etc/keepalived/probe\nweight 2", more);
+        let made = Imported::run(&[("k.conf", text.as_bytes()), ("probe", SCRIPT)], &PAIR);
+        assert_eq!(made.config().checks[0].effect, Effect::Require, "{more}");
+        assert!(made.file("vipd.toml").contains(REQUIRED_FOR_NOW), "{more}");
+    }
 }
 
 #[test]

@@ -28,7 +28,7 @@ use notes::Notes;
 pub use notes::Report;
 pub use plan::{Content, HostFile, NewFile, Purpose};
 
-/// The effect of a check for as long as a keepalived with `nopreempt` may have to take over.
+/// The effect of a check for as long as a keepalived with `nopreempt` or `preempt_delay` may have to take over.
 pub const REQUIRED_FOR_NOW: &str = "effect = \"require\" # until `vipctl migrate --finish`\n";
 
 /// The most bytes that are read for one host.

@@ -7,10 +7,11 @@ use crate::notes::{Notes, Place};
 use crate::plan::{Names, Plan, Table, time};
 
 use super::host::Host;
+use super::instance::Instance;
 use super::merge::Group;
 use super::scripts::{Found, Scripts, Use};
-use super::tracking::{Probe, Tracked};
-use super::weights::{self, Effect, Scored};
+use super::tracking::{Probe, Track, Tracked, Tracker};
+use super::weights::{self, Effect, Scored, Setting};
 
 /// The longest time of a check, in milliseconds.
 const HOUR: u64 = 3_600_000;
@@ -63,39 +64,24 @@ pub(super) fn add(
 ) {
     let mut all = BTreeMap::<(&str, Probe, Effect), Uses<'_>>::new();
     for group in groups {
-        let mut scored = Vec::new();
-        for (host, member) in group.on_nodes(hosts) {
-            for track in &member.watched.tracks {
-                let Some(tracker) = &track.tracker else { continue };
-                if let Some(why) = track.ignored {
-                    let name = &track.id.1;
-                    let text = format!(
-                        "{name}: keepalived ignores this check, because {why}. It is left out"
-                    );
-                    notes.mistake(&track.at, text);
-                    continue;
-                }
+        let inspected = inspect(hosts, group, scripts, notes);
+        let has_stopper = inspected.iter().any(|one| weights::is_stopper(one.track, &one.found));
 
-                let mut probe = tracker.probe.clone();
-                let usage = if tracker.weight == 0 { Use::Check } else { Use::WeightedCheck };
-                let found = match &probe.what {
-                    Tracked::Script(command) => {
-                        scripts.inspect(command, usage, &tracker.at, host, notes)
-                    }
-                    Tracked::Interface(_) => Found::Nothing,
-                };
-                let Some(effect) = weights::effect((hosts, group), member, track, &found, notes)
-                else {
-                    continue;
-                };
-                if let Found::Stops(command) = found {
-                    probe.what = Tracked::Script(command);
-                }
-                if let Effect::Score(_) = effect {
-                    scored.push(Scored { host: &host.name, track });
-                }
-                all.entry((&track.id.1, probe, effect)).or_default().add(&tracker.at, group, host);
+        let mut scored = Vec::new();
+        for Inspected { host, member, track, tracker, found } in inspected {
+            let setting = Setting { hosts, group, has_stopper };
+            let Some(effect) = weights::effect(setting, member, track, &found, notes) else {
+                continue;
+            };
+
+            let mut probe = tracker.probe.clone();
+            if let Found::Stops(command) = found {
+                probe.what = Tracked::Script(command);
             }
+            if let Effect::Score(_) = effect {
+                scored.push(Scored { host: &host.name, track });
+            }
+            all.entry((&track.id.1, probe, effect)).or_default().add(&tracker.at, group, host);
         }
         weights::compare(hosts, group, &scored, notes);
     }
@@ -105,6 +91,47 @@ pub(super) fn add(
         let tables = uses.tables(&table, (hosts, groups.len()), &mut names);
         plan.tables.extend(tables.into_iter().map(|table| ("[[check]]", table)));
     }
+}
+
+/// What an instance tracks on a host, with what its script does to keepalived.
+struct Inspected<'a> {
+    host: &'a Host,
+    member: &'a Instance,
+    track: &'a Track,
+    tracker: &'a Tracker,
+    found: Found,
+}
+
+/// Everything that keepalived really tracks for a group.
+fn inspect<'a>(
+    hosts: &'a [Host],
+    group: &'a Group<'_>,
+    scripts: &mut Scripts<'_>,
+    notes: &mut Notes,
+) -> Vec<Inspected<'a>> {
+    let mut all = Vec::new();
+    for (host, member) in group.on_nodes(hosts) {
+        for track in &member.watched.tracks {
+            let Some(tracker) = &track.tracker else { continue };
+            if let Some(why) = track.ignored {
+                let name = &track.id.1;
+                let text =
+                    format!("{name}: keepalived ignores this check, because {why}. It is left out");
+                notes.mistake(&track.at, text);
+                continue;
+            }
+
+            let usage = if tracker.weight == 0 { Use::Check } else { Use::WeightedCheck };
+            let found = match &tracker.probe.what {
+                Tracked::Script(command) => {
+                    scripts.inspect(command, usage, &tracker.at, host, notes)
+                }
+                Tracked::Interface(_) => Found::Nothing,
+            };
+            all.push(Inspected { host, member, track, tracker, found });
+        }
+    }
+    all
 }
 
 fn table(

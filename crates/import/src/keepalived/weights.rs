@@ -29,9 +29,24 @@ pub(super) enum Effect {
     Score(u32),
 }
 
+/// The group of a check.
+#[derive(Clone, Copy)]
+pub(super) struct Setting<'a> {
+    pub(super) hosts: &'a [Host],
+    pub(super) group: &'a Group<'a>,
+    /// Whether any of its checks [`is_stopper`].
+    pub(super) has_stopper: bool,
+}
+
+/// Whether this is a script that has a weight, and stops keepalived.
+pub(super) fn is_stopper(track: &Track, found: &Found) -> bool {
+    let has_weight = track.weight().is_some_and(|weight| weight != 0);
+    has_weight && matches!(found, Found::Stops(_) | Found::Controls)
+}
+
 /// What a failure does with vipd; `None` if the check is left out.
 pub(super) fn effect(
-    (hosts, group): (&[Host], &Group<'_>),
+    Setting { hosts, group, has_stopper }: Setting<'_>,
     member: &Instance,
     track: &Track,
     found: &Found,
@@ -49,37 +64,49 @@ pub(super) fn effect(
         Found::Stops(_) | Found::Controls => return Some(of_stopping(hosts, group, track, notes)),
         Found::Nothing => {}
     }
-    let Some(why) = why_ineffective(group, member, weight) else {
-        return Some(Effect::Score(weight.unsigned_abs()));
+
+    let score = Effect::Score(weight.unsigned_abs());
+    let Some(why) = why_ineffective(group, member, weight) else { return Some(score) };
+
+    // A backup on which only this check fails must still replace a holder that would have stopped keepalived.
+    let (effect, result) = if has_stopper {
+        (score, "gives way to one on which it passes")
+    } else {
+        (Effect::Disqualify, "serves only if no other can. As a backup, it reports FAULT")
     };
     let text = format!(
         "{}: with keepalived, a failure of {name} did not move the address: {why}. With vipd, a host \
-         on which it fails serves only if no other can. As a backup, it reports FAULT. To keep the old \
-         behaviour, give the check `effect = \"warn\"`",
+         on which it fails {result}. To keep the old behaviour, give the check `effect = \"warn\"`",
         group.name
     );
     notes.mistake(&track.at, text);
-    Some(Effect::Disqualify)
+    Some(effect)
 }
 
 /// The effect of a script that has a weight and stops keepalived. When it timed out, it was killed before it
 /// could stop anything, so a slow application never took the address from all hosts.
 fn of_stopping(hosts: &[Host], group: &Group<'_>, track: &Track, notes: &mut Notes) -> Effect {
-    // A keepalived with `nopreempt` waits until the holder leaves, and serves while the script is slow.
-    let waits = |member: Option<&Instance>| member.is_some_and(|member| member.nopreempt);
+    // Such a keepalived takes over at once only if the holder leaves. It serves while the script is slow.
+    let waits = |member: Option<&Instance>| {
+        member.is_some_and(|member| member.nopreempt || member.preempt_delay > 0)
+    };
     if hosts.iter().zip(&group.members).any(|(host, member)| !host.is_node && waits(*member)) {
         return Effect::Require;
     }
-    let (since, effect) = if group.members.iter().copied().any(waits) {
-        ("after `vipctl migrate --finish`, ", Effect::RequireForNow)
+    let (effect, since, remedy) = if group.members.iter().copied().any(waits) {
+        (
+            Effect::RequireForNow,
+            "after `vipctl migrate --finish`, ",
+            "use `vipctl edit` before that, and delete the comment behind its",
+        )
     } else {
-        ("", Effect::Disqualify)
+        (Effect::Disqualify, "", "give the check")
     };
 
     let text = format!(
         "{}: a host on which it fails or times out gives way to one on which it passes. If it fails on \
          all hosts, {since}one still serves, whereas keepalived had stopped everywhere. If such a host \
-         must not serve, as the replica of a database, give the check `effect = \"require\"`",
+         must not serve, as the replica of a database, {remedy} `effect = \"require\"`",
         track.id.1
     );
     notes.changed(&track.at, text);
