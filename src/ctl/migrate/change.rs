@@ -1,5 +1,6 @@
 //! Changes the file of a running cluster, for `--finish` and `--undo`.
 
+use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use vipd_data::status::Status;
@@ -7,12 +8,15 @@ use vipd_formats::config::{self, Config};
 use vipd_operations::rollout::file;
 use vipd_operations::rollout::report::FileState;
 
+use crate::api::ApplyRequest;
 use crate::api::client::Client;
 use crate::cli::tools::{ApplyOptions, MigrateArgs};
 use crate::cli::{CONFIG_FILE, Common};
 use crate::ctl::apply::apply_text;
+use crate::ctl::decisions::operator;
 use crate::ctl::failure::Failure;
 use crate::ctl::polling::poll_until;
+use crate::ctl::terminal::confirmed;
 
 /// How long the hosts may take to agree, besides the term of the lease.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -51,6 +55,23 @@ pub(super) async fn apply(
 ) -> Result<u8, Failure> {
     let how = ApplyOptions { yes: args.yes, overwrite: false, dry_run: args.dry_run };
     apply_text(common, how, changed, file::hash(installed)).await
+}
+
+/// The same without a question or a report. The error is its reason.
+pub(super) async fn apply_quietly(client: &Client, old: &str, new: &str) -> Result<(), String> {
+    let asked =
+        ApplyRequest { dry_run: false, overwrite: false, base: file::hash(old), by: operator() };
+    match client.apply(&asked, new).await {
+        Ok(report) if !report.has_failed() => Ok(()),
+        Ok(_) => Err("a host has not loaded the file, as `vipctl config` shows".to_owned()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Whether to take a step without which the command can go on. Only a terminal is asked.
+pub(super) fn is_wanted(args: &MigrateArgs, question: &str) -> Result<bool, Failure> {
+    let needs_answer = !args.yes && io::stdin().is_terminal();
+    Ok(!args.dry_run && (!needs_answer || confirmed(question)?))
 }
 
 pub(super) async fn wait_for(

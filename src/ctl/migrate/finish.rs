@@ -1,10 +1,8 @@
 //! `vipctl migrate --finish`: the change from plain VRRP to the lease.
 
-use std::io::{self, IsTerminal as _};
-
 use vipd_data::status::Status;
 use vipd_formats::config::{Config, edit};
-use vipd_import::{LeaseAdvice, NO_LEASE_COMMENT, REQUIRED_FOR_NOW};
+use vipd_import::{LeaseAdvice, NO_LEASE_COMMENT};
 use vipd_operations::rollout::report::FileState;
 
 use crate::api::client::Client;
@@ -13,15 +11,13 @@ use crate::cli::{Common, exit};
 use crate::ctl::failure::Failure;
 
 use super::change::{apply, installed, refuse_draft, wait_for};
-use super::{hang, plan, rest, say};
+use super::{hang, plan, required, rest, say};
 
 const WITH_LEASE: &str =
     "The migration is complete: a host now serves only with the votes of a majority.\n";
 const AS_PAIR: &str = "The migration is complete: both hosts run vipd, and follow the rules for two hosts. \
     If they lose all contact, both serve, as with keepalived. A witness or a third host would prevent \
     that: see hosts.md.\n";
-const NO_LONGER_REQUIRED: &str = "\nThe scripts that used to stop keepalived no longer need `effect = \"require\"`. \
-    Without it, one host still serves if they fail or time out on all hosts.\n\n";
 
 pub(super) async fn finish(common: &Common, args: &MigrateArgs) -> Result<u8, Failure> {
     let client = Client::new(common.socket());
@@ -42,7 +38,7 @@ pub(super) async fn finish(common: &Common, args: &MigrateArgs) -> Result<u8, Fa
                 return Ok(status);
             }
             if args.dry_run {
-                stop_requiring(common, args).await?;
+                required::loosen(common, args).await?;
                 return hang::add_check(common, args).await.map(|()| exit::OK);
             }
         }
@@ -52,11 +48,7 @@ pub(super) async fn finish(common: &Common, args: &MigrateArgs) -> Result<u8, Fa
         say(common, if has_majority { WITH_LEASE } else { AS_PAIR });
     }
 
-    let status = stop_requiring(common, args).await?;
-    if status != exit::OK {
-        return Ok(status);
-    }
-
+    required::loosen(common, args).await?;
     report_routers(common, &config);
     hang::add_check(common, args).await?;
     say(common, &rest::advice(&installed()?.0).await);
@@ -90,21 +82,6 @@ async fn allow_lease(
             advice.term()
         ))
     })
-}
-
-/// Takes `require` from the checks that had it only for keepalived's sake. Returns the exit status.
-async fn stop_requiring(common: &Common, args: &MigrateArgs) -> Result<u8, Failure> {
-    let (_, text) = installed()?;
-    let is_kept = |line: &&str| line.trim() != REQUIRED_FOR_NOW.trim();
-    let changed: String = text.split_inclusive('\n').filter(is_kept).collect();
-    if changed == text {
-        return Ok(exit::OK);
-    }
-
-    say(common, NO_LONGER_REQUIRED);
-    // Without a terminal, a pair finishes without `--yes`.
-    let yes = args.yes || !(args.dry_run || io::stdin().is_terminal());
-    apply(common, &MigrateArgs { yes, ..args.clone() }, &text, &changed).await
 }
 
 async fn wait_for_lease(client: &Client) -> Result<(), Failure> {

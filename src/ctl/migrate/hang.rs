@@ -3,23 +3,19 @@
 //! Only this host's proxy can be seen from here, and a check that fails on the holder would cut its connections. So the
 //! check first only warns, and counts once it has passed on every host.
 
-use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use vipd_data::status::{NodeCheck, Status};
 use vipd_formats::config::{self, Config};
-use vipd_operations::rollout::file;
 
 use crate::api::client::Client;
-use crate::api::{ApplyRequest, view};
+use crate::api::view;
 use crate::cli::Common;
 use crate::cli::tools::MigrateArgs;
-use crate::ctl::decisions::operator;
 use crate::ctl::failure::Failure;
 use crate::ctl::polling::poll_until;
-use crate::ctl::terminal::confirmed;
 
-use super::change::installed;
+use super::change::{apply_quietly, installed, is_wanted};
 use super::{ignore_signals, rest, say};
 
 /// How long the hosts may take to report their first results.
@@ -37,8 +33,7 @@ pub(super) async fn add_check(common: &Common, args: &MigrateArgs) -> Result<(),
     }
 
     say(common, &announcement(&tables));
-    let needs_answer = !args.yes && io::stdin().is_terminal();
-    if args.dry_run || (needs_answer && !confirmed("Add it?")?) {
+    if !is_wanted(args, "Add it?")? {
         return Ok(());
     }
 
@@ -126,15 +121,8 @@ fn judge(status: &Status, names: &[String]) -> Option<Result<(), String>> {
     (nodes().next().is_some() && wanted.all(|(node, name)| passes(node, name))).then_some(Ok(()))
 }
 
-/// Lets all hosts load `new` in place of `old`, without a report.
 async fn replace(client: &Client, old: &str, new: &str) -> Result<(), Failure> {
-    let asked =
-        ApplyRequest { dry_run: false, overwrite: false, base: file::hash(old), by: operator() };
-    let why = match client.apply(&asked, new).await {
-        Ok(report) if !report.has_failed() => return Ok(()),
-        Ok(_) => "a host has not loaded the file, as `vipctl config` shows".to_owned(),
-        Err(error) => error.to_string(),
-    };
+    let Err(why) = apply_quietly(client, old, new).await else { return Ok(()) };
     Err(Failure::Other(format!(
         "the check is not in force, so a hung proxy still keeps the address: {why}\nRepair that, and \
          repeat this command"

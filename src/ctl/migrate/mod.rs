@@ -17,6 +17,7 @@ mod plan;
 mod ports;
 mod ready;
 mod record;
+mod required;
 mod rest;
 mod sources;
 mod ties;

@@ -69,6 +69,11 @@ impl Files<'_> {
                     "if keepalived has `nopreempt` for {name}, it does not replace a vipd whose check or \
                      proxy fails. Take the other hosts back soon"
                 ));
+            } else if !was.preempt_delay.is_zero() && only_gives_way {
+                found.push(format!(
+                    "keepalived replaces a vipd whose check or proxy fails only after the `preempt_delay` of \
+                     {name}. Take the other hosts back soon"
+                ));
             }
         }
         found
@@ -306,6 +311,11 @@ mod tests {
             (format!("{PREEMPT}{weighted}"), PREEMPT.to_owned(), None),
             (format!("{PREEMPT}{required}"), String::new(), None),
             (CHECK.to_owned(), CHECK.to_owned(), Some("`nopreempt` for web")),
+            (
+                format!("{PREEMPT}preempt-delay = '30s'\n"),
+                CHECK.to_owned(),
+                Some("`preempt_delay`"),
+            ),
             (required.clone(), required.clone(), None),
         ] {
             let parse = |more| vipd_formats::config::parse(&format!("{PAIR}{more}")).unwrap().0;

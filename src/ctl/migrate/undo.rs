@@ -17,7 +17,7 @@ use super::obstacles::Files;
 use super::outcome::{Baseline, Fault};
 use super::record::{self, Record};
 use super::units::{self, State, Units};
-use super::{confirm, ignore_signals, plan, say};
+use super::{confirm, ignore_signals, plan, required, say};
 
 pub(super) async fn undo(common: &Common, args: &MigrateArgs) -> Result<u8, Failure> {
     let units = Units::read().await?;
@@ -53,7 +53,10 @@ pub(super) async fn undo(common: &Common, args: &MigrateArgs) -> Result<u8, Fail
         );
     }
     let is_last = files.others_with_vipd().await.is_empty();
-    let risks = if is_last { Vec::new() } else { files.risks_beside_vipd() };
+    let in_force = installed.as_ref().filter(|_| is_running && !is_last);
+    let tightened = in_force.and_then(|(_, text)| required::tightened(text));
+    let afterwards = Files { installed: tightened.as_ref().map_or(config, |(is, _)| is), ..files };
+    let risks = if is_last { Vec::new() } else { afterwards.risks_beside_vipd() };
     say(common, &consequences(&files, &risks));
     if args.dry_run {
         return Ok(exit::OK);
@@ -62,6 +65,9 @@ pub(super) async fn undo(common: &Common, args: &MigrateArgs) -> Result<u8, Fail
     let _signals = ignore_signals()?;
     if let Some((_, text)) = leased {
         end_lease(common, args, text).await?;
+    }
+    if tightened.is_some() {
+        required::tighten(common).await;
     }
 
     let baseline = Baseline::under_vipd(&converted, config).await;

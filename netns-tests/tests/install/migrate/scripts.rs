@@ -72,6 +72,43 @@ fn a_keepalived_that_does_not_preempt_replaces_a_migrated_holder_whose_script_fa
     Ok(())
 }
 
+#[test]
+fn after_the_way_back_a_keepalived_with_a_delay_replaces_a_holder_whose_script_fails() -> Result {
+    let scene = with_stopping_script("delay", "preempt_delay 900")?;
+    scene.type_block(1, "console first");
+    scene.type_block(0, "console next");
+    scene.type_block(0, "console finish");
+    scene.machines[0].sh("vipctl wait");
+    scene.wait_served_by("hap2")?;
+
+    let from = Stamp::now();
+    scene.type_block(0, "console undo");
+    scene.monitor.assert_undisturbed("the way back of the backup", "hap2", from);
+
+    scene.machines[1].sh("touch /etc/keepalived/broken");
+    scene.wait_served_by("hap1")
+}
+
+#[test]
+fn a_minor_check_of_the_backup_does_not_keep_the_address_on_a_broken_holder() -> Result {
+    const GATEWAY: &str = "/etc/keepalived/gateway";
+    let scripts = format!(
+        "vrrp_script page {{\nscript {ASK}\nweight 2\n}}\nvrrp_script gateway {{\nscript {GATEWAY}\nweight -5\n}}\n"
+    );
+    let tracks = "track_script {\npage\ngateway\n}";
+    let file = |priority| scripts.clone() + &instance("web", VIP.into(), priority, tracks);
+    let programs = [(ASK, ASKS), (GATEWAY, "#!/bin/sh\n[ ! -e /etc/keepalived/no-gateway ]\n")];
+    let scene = Scene::with_scripts("minor", [file(120), file(110)], &programs)?;
+    scene.type_block(1, "console first");
+    scene.type_block(0, "console next");
+    scene.wait_served_by("hap1")?;
+
+    scene.machines[1].sh("touch /etc/keepalived/no-gateway");
+    scene.machines[1].wait_until("vipctl status | grep -q gateway");
+    scene.machines[0].sh("touch /etc/keepalived/broken");
+    scene.wait_served_by("hap2")
+}
+
 fn on_both_wait(scene: &Scene, condition: &str) {
     for machine in &scene.machines {
         machine.wait_until(condition);
