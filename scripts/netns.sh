@@ -3,8 +3,8 @@
 # JOBS of them run at a time, as far as the processors have room. Those in
 # netns-tests/suites/alone.txt then run one by one.
 #
-# No test is repeated. Each run leaves a directory in target/test-logs, with the seconds of each test
-# and the logs of those that failed.
+# No test is repeated. Each run leaves a directory in target/test-logs, with the seconds of each test,
+# its processor time, and the logs of those that failed.
 #
 #     scripts/netns.sh SUITE [WORD...]
 #     scripts/netns.sh --list
@@ -65,6 +65,10 @@ if [ "${1:-}" = --one ]; then
         [ $? -ne 124 ] || echo "ended after $4 seconds" >>"$2/$5.log"
         result=FAILED
     fi
+    times >"$2/running/$5"
+    # The second line has the user and system time of the children, each as in "1m2.5s".
+    awk -F '[ms]' -v name="$5" 'NR == 2 { printf "%d %s\n", 60 * ($1 + $3) + $2 + $4, name }' \
+        "$2/running/$5" >>"$2/processor"
     rm "$2/running/$5"
     printf '%s %d %s\n' "$result" $(($(date +%s) - from)) "$5" | tee -a "$2/results"
     exit 0
@@ -79,8 +83,10 @@ chmod 755 "$logs"
 dir=$PWD/$logs/work
 mkdir -p "$dir/running"
 : >"$dir/results"
+: >"$dir/processor"
 keep_results() {
     sort -k2,2nr "$dir/results" >"$logs/seconds"
+    sort -nr "$dir/processor" >"$logs/processor-seconds"
     find "$dir" -name '*.log' -exec mv {} "$logs" ';'
     rm -rf "$dir"
 }
