@@ -2,6 +2,7 @@
 
 mod missing_resources;
 mod overload;
+mod paused_thread;
 mod resources;
 mod scale;
 mod sick_host;

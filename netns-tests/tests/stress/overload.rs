@@ -20,7 +20,7 @@ const OVERLOAD: Duration = Duration::from_secs(25);
 const TAKEN: Duration = Duration::from_millis(19);
 const LEFT: Duration = Duration::from_millis(1);
 
-fn core_thread(daemon: i32) -> Pid {
+pub(super) fn core_thread(daemon: i32) -> Pid {
     let threads = fs::read_dir(format!("/proc/{daemon}/task")).unwrap().flatten();
     for thread in threads {
         let name = fs::read_to_string(thread.path().join("comm")).unwrap_or_default();
