@@ -43,6 +43,10 @@ const RELOAD: &str = "worker() { echo 'show info' | socat - /run/haproxy/admin.s
 old=$(worker); systemctl reload haproxy
 for _ in $(seq 500); do new=$(worker) && [ \"$new\" != \"$old\" ] && break; sleep 0.02; done";
 
+/// The old worker goes on answering for two seconds after `systemctl reload`, as on a busy host.
+const SLOW_RELOAD: &str = "master=$(systemctl show -P MainPID haproxy); kill -STOP $master
+systemctl reload haproxy; { sleep 2; kill -CONT $master; } >/dev/null 2>&1 & true";
+
 fn with_state_file() -> String {
     let keywords = "sed -i -e '/^global/a server-state-file /var/lib/haproxy/state' \
         -e '/^defaults/a load-server-state-from-file global' /etc/haproxy/haproxy.cfg";
@@ -141,7 +145,7 @@ fn a_backend_or_port_that_the_backup_lacks_is_not_safe_unless_it_is_exempt() -> 
 
     let add =
         "printf 'backend wiki\\n server a 127.0.0.1:8000 check\\n' >>/etc/haproxy/haproxy.cfg";
-    let said = site.refusal_after(holder, &format!("{add}; systemctl reload haproxy"));
+    let said = site.refusal_after(holder, &format!("{add}; {SLOW_RELOAD}"));
     assert!(said.contains("lacks the backend wiki"), "{said}");
     site.machines[backup].sh(&format!("{add}; systemctl reload haproxy; vipctl wait"));
 

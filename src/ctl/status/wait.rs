@@ -10,6 +10,8 @@ use vipd_data::event::notice::Notice;
 use vipd_data::message::headline;
 use vipd_data::status::{DaemonState, Ready, Reported, Standing, Status};
 use vipd_formats::types::Instant;
+use vipd_linux::proxy::RELOAD_TIME;
+use vipd_linux::proxy::unit::time_since_reload;
 use vipd_linux::state::key_copies;
 use vipd_linux::system::{autostart, clock, image};
 
@@ -32,6 +34,8 @@ const PERMISSION_LIMIT: Duration = Duration::from_secs(2);
 const QUIET_TIME: Duration = Duration::from_secs(1);
 /// For so long at most, a new look at the proxies is awaited. A check may have a long interval.
 const LOOK_LIMIT: Duration = Duration::from_secs(10);
+/// For so long at most, systemd is asked about a reload of one proxy.
+const SYSTEMD_LIMIT: Duration = Duration::from_secs(1);
 /// Within this time, the other hosts have heard that this one has become ready.
 const NEWS_TIME: Duration = Duration::from_millis(1500);
 /// The same after a fault that all hosts show. They are not told of its end, and wait until it expires.
@@ -41,8 +45,9 @@ const EXPIRY_TIME: Duration = Notice::LIFETIME.saturating_add(NEWS_TIME);
 #[derive(Default)]
 struct Confirmation {
     first_answer: Option<Instant>,
-    /// An earlier status has shown that the proxies were looked at since the start of the command. So this
-    /// one has what was found, also if a proxy was reloaded just before.
+    /// From when a look at the proxies counts.
+    look_due: Instant,
+    /// An earlier status has shown such a look, so this one has what was found.
     has_looked: bool,
     /// Until when the others may still show what was wrong with this host.
     outdated_until: Instant,
@@ -50,11 +55,19 @@ struct Confirmation {
 
 impl Confirmation {
     /// See [`readiness`]. There is no summary yet if it has to be confirmed, and there is time for that.
-    fn follow(&mut self, status: &Status, is_time_up: bool) -> Result<Option<Summary>, String> {
+    async fn follow(
+        &mut self,
+        status: &Status,
+        is_time_up: bool,
+    ) -> Result<Option<Summary>, String> {
+        if self.first_answer.is_none() && status.offer_read.is_some() {
+            self.look_due = status.now + rest_of_reloads(status).await;
+        }
         let since = *self.first_answer.get_or_insert(status.now);
+
         let has_looked = self.has_looked || status.offer_read.is_none();
-        self.has_looked =
-            has_looked || status.offer_read >= Some(since) || status.now >= since + LOOK_LIMIT;
+        let is_new = status.offer_read >= Some(self.look_due.max(since));
+        self.has_looked = has_looked || is_new || status.now >= since + LOOK_LIMIT;
 
         let outcome = readiness(status, since);
         // A host in standby is not ready either, but nothing is awaited of it.
@@ -69,6 +82,21 @@ impl Confirmation {
         let is_known_to_all = status.now >= self.outdated_until;
         Ok((is_time_up || (has_looked && is_known_to_all)).then_some(summary))
     }
+}
+
+/// For how long the old workers of a proxy that was just reloaded may still answer.
+async fn rest_of_reloads(status: &Status) -> Duration {
+    let proxies = status.groups.iter().filter_map(|group| group.proxy.as_ref());
+    let names = proxies.map(|proxy| proxy.what.as_str());
+    let units: BTreeSet<_> = names.filter(|name| name.ends_with(".service")).collect();
+
+    let mut rest = Duration::ZERO;
+    for unit in units {
+        if let Ok(Some(age)) = tokio::time::timeout(SYSTEMD_LIMIT, time_since_reload(unit)).await {
+            rest = rest.max(RELOAD_TIME.saturating_sub(age));
+        }
+    }
+    rest
 }
 
 /// Whether this host says of itself that it could not take a group over.
@@ -88,7 +116,8 @@ pub(in crate::ctl) async fn wait(common: &Common, timeout: Duration) -> Result<u
         // The directory of a witness appears only when it starts.
         let socket = if is_witness(common) { common.witness_socket() } else { common.socket() };
         let (awaited, failure) = match Client::new(socket).status().await {
-            Ok(status) => match confirmation.follow(&status, clock::now() >= began + timeout) {
+            Ok(status) => match confirmation.follow(&status, clock::now() >= began + timeout).await
+            {
                 Ok(Some(_)) if awaits_key(&status, key_examined_at) => {
                     let awaited = "vipd has not examined the changed cluster key yet";
                     (awaited.to_owned(), Failure::Other(awaited.to_owned()))

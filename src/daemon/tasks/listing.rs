@@ -15,6 +15,7 @@ use vipd_formats::types::Instant;
 use vipd_formats::wire::offer::Listing;
 use vipd_linux::net::sockdiag;
 use vipd_linux::nginx::SiteReader;
+use vipd_linux::proxy::RELOAD_TIME;
 use vipd_linux::system::cgroup::Cgroup;
 use vipd_linux::system::clock;
 
@@ -23,8 +24,6 @@ use super::shared::Shared;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The interval while a proxy starts or changes, or somebody keeps asking for the status.
 const SHORT_INTERVAL: Duration = Duration::from_secs(1);
-/// `systemctl reload nginx` returns up to this long before the old workers have given way.
-const RELOAD_TIME: Duration = Duration::from_secs(3);
 
 /// Lets `vipctl wait` see a reload of the proxy that came just before it.
 #[derive(Default)]

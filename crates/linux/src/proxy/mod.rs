@@ -36,6 +36,9 @@ pub use unit::{Bus, Unmanageable, may_manage, why_not_startable, without_process
 /// until a killed process is gone.
 pub(crate) const GRACE: Duration = Duration::from_secs(1);
 
+/// `systemctl reload` returns up to this long before the old workers of a proxy have given way.
+pub const RELOAD_TIME: Duration = Duration::from_secs(3);
+
 /// How long a proxy has to end after SIGTERM before it is killed, for the order `Kill`.
 const KILL_GRACE: Duration = Duration::from_millis(100);
 

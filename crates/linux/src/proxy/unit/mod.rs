@@ -45,7 +45,7 @@ const RECHECK: Duration = Duration::from_secs(2);
 pub use bus::Bus;
 pub use control::{Unmanageable, may_manage, why_not_startable, without_process};
 pub(crate) use probe::UnitProbe;
-pub use probe::has_run_for;
+pub use probe::{has_run_for, time_since_reload};
 
 /// Handles one unit until the task is retired.
 pub(super) async fn run(bus: Bus, name: String, orders: Orders, report: Report) {

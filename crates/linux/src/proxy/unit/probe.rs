@@ -79,6 +79,16 @@ pub async fn has_run_for(unit: &str, time: Duration) -> Result<bool, String> {
     Ok(now.running().is_some() && since.elapsed().is_ok_and(|age| age >= time))
 }
 
+/// How long ago a running unit was last reloaded. `None` if it was not, or if systemd cannot be reached.
+pub async fn time_since_reload(unit: &str) -> Option<Duration> {
+    let session = Session::open(Bus::System, unit.to_owned()).await.ok()?;
+    let now = session.read().await.ok()?;
+
+    let was_reloaded = now.running().is_some() && now.changed_us > now.active_since_us;
+    let changed = UNIX_EPOCH + Duration::from_micros(now.changed_us);
+    changed.elapsed().ok().filter(|_| was_reloaded)
+}
+
 impl Session {
     /// Waits for a signal about the unit. Returns false if the connection is lost.
     async fn next_signal(&mut self) -> bool {

@@ -58,6 +58,8 @@ pub(super) struct Snapshot {
     pub(super) sub: String,
     /// When it last became active, in microseconds of the wall clock. A reload does not change that.
     pub(super) active_since_us: u64,
+    /// When its state last changed, in the same way. A reload counts.
+    pub(super) changed_us: u64,
     pub(super) file: String,
     pub(super) triggered_by: Vec<String>,
     /// The units that start and stop with this one.
@@ -85,14 +87,13 @@ impl Snapshot {
     pub(super) fn of(all: &BTreeMap<String, OwnedVariant>) -> Self {
         let number = |key| all.get(key).and_then(|v| i32::try_from(v).ok()).unwrap_or(0);
         let count = |key| all.get(key).and_then(|v| u32::try_from(v).ok()).unwrap_or(0);
+        let time = |key| all.get(key).and_then(|v| u64::try_from(v).ok()).unwrap_or(0);
         Self {
             load: text(all, "LoadState").as_str().into(),
             active: text(all, "ActiveState").as_str().into(),
             sub: text(all, "SubState"),
-            active_since_us: all
-                .get("ActiveEnterTimestamp")
-                .and_then(|v| u64::try_from(v).ok())
-                .unwrap_or(0),
+            active_since_us: time("ActiveEnterTimestamp"),
+            changed_us: time("StateChangeTimestamp"),
             file: text(all, "UnitFileState"),
             triggered_by: list(all, "TriggeredBy"),
             parts: list(all, "ConsistsOf"),
