@@ -20,6 +20,8 @@ const PLACE: &str =
 const NO_LONGER_REQUIRED: &str = "\nThe scripts that used to stop keepalived no longer need `effect = \"require\"`. \
     Without it, one host still serves if they fail or time out on all hosts. Keep it if such a host must not \
     serve, as the replica of a database.\n";
+pub(super) const REQUIRED_AGAIN: &str = "The scripts that used to stop keepalived first get `effect = \"require\"` \
+    back on all hosts, so that keepalived replaces a vipd on which they fail.\n";
 
 /// For `--finish`: lets all hosts load a file without that effect.
 pub(super) async fn loosen(common: &Common, args: &MigrateArgs) -> Result<(), Failure> {
@@ -41,17 +43,17 @@ pub(super) async fn loosen(common: &Common, args: &MigrateArgs) -> Result<(), Fa
     Ok(())
 }
 
-/// For `--undo`: the file with that effect again, and its meaning. `None` if it lacks none, or if
-/// somebody has given such a check another effect.
-pub(super) fn tightened(text: &str) -> Option<(Config, String)> {
-    let changed = swapped(text, PLACE, REQUIRED_FOR_NOW)?;
-    Some((config::parse(&changed).ok()?.0, changed))
+/// For `--undo`: what the file means with that effect again. `None` if it lacks none, or if somebody
+/// has given such a check another effect.
+pub(super) fn tightened(text: &str) -> Option<Config> {
+    Some(config::parse(&swapped(text, PLACE, REQUIRED_FOR_NOW)?).ok()?.0)
 }
 
-/// For `--undo`: lets all hosts load that file. The way back does not depend on it.
+/// For `--undo`: lets all hosts load the file with that effect. The way back does not depend on it.
 pub(super) async fn tighten(common: &Common) {
+    // The end of the lease may have changed the file.
     let Ok((_, text)) = installed() else { return };
-    let Some((_, changed)) = tightened(&text) else { return };
+    let Some(changed) = swapped(&text, PLACE, REQUIRED_FOR_NOW) else { return };
 
     let outcome = match apply_quietly(&Client::new(common.socket()), &text, &changed).await {
         Ok(()) => "The scripts that used to stop keepalived have `effect = \"require\"` again.\n"
@@ -84,7 +86,7 @@ mod tests {
         let migrated = format!("{start}{REQUIRED_FOR_NOW}");
         let finished = swapped(&migrated, REQUIRED_FOR_NOW, PLACE).unwrap();
 
-        assert_eq!(tightened(&finished).unwrap().1, migrated);
+        assert_eq!(tightened(&finished), Some(config::parse(&migrated).unwrap().0));
         assert!(tightened(&migrated).is_none());
         assert!(tightened(&format!("{finished}effect = 'warn'\n")).is_none());
     }

@@ -53,9 +53,14 @@ pub(super) async fn undo(common: &Common, args: &MigrateArgs) -> Result<u8, Fail
         );
     }
     let is_last = files.others_with_vipd().await.is_empty();
-    let in_force = installed.as_ref().filter(|_| is_running && !is_last);
-    let tightened = in_force.and_then(|(_, text)| required::tightened(text));
-    let afterwards = Files { installed: tightened.as_ref().map_or(config, |(is, _)| is), ..files };
+    let tightened = match &installed {
+        Some((_, text)) if is_running && !is_last => required::tightened(text),
+        _ => None,
+    };
+    if tightened.is_some() {
+        say(common, required::REQUIRED_AGAIN);
+    }
+    let afterwards = Files { installed: tightened.as_ref().unwrap_or(config), ..files };
     let risks = if is_last { Vec::new() } else { afterwards.risks_beside_vipd() };
     say(common, &consequences(&files, &risks));
     if args.dry_run {

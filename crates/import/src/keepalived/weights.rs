@@ -58,11 +58,14 @@ pub(super) fn effect(
         notes.left_out(&track.at, format!("{name}: {text}"));
         return None;
     };
-    match found {
-        Found::Useless => return None,
-        _ if weight == 0 => return Some(Effect::Require),
-        Found::Stops(_) | Found::Controls => return Some(of_stopping(hosts, group, track, notes)),
-        Found::Nothing => {}
+    if matches!(found, Found::Useless) {
+        return None;
+    }
+    if weight == 0 {
+        return Some(Effect::Require);
+    }
+    if is_stopper(track, found) {
+        return Some(of_stopping(hosts, group, track, notes));
     }
 
     let score = Effect::Score(weight.unsigned_abs());
