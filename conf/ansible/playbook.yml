@@ -60,8 +60,8 @@
         line: "{{ item }}"
         create: true
         owner: root
-        group: root
-        mode: "0600"
+        group: vipd
+        mode: "0640"
       loop: "{{ checked.stdout | default('') | regex_findall(mail_line, multiline=true) }}"
       vars:
         mail_line: 'script root /usr/lib/vipd/mail(?: -f)?(?: \w[\w.+-]*@[\w.-]+)+$'
