@@ -82,13 +82,26 @@ pub(super) async fn checks_for_hang(config: &Config) -> Vec<String> {
     let services = installed().await;
     let mut checks = NewChecks::for_file(config);
     for one in served_groups(config, &services) {
-        if !notices_hang(config, one.group) && runs_throughout(config, &one).await {
+        let is_wanted = depends_on_service(config, &one) && !notices_hang(config, one.group);
+        if is_wanted && runs_throughout(config, &one).await {
             let mut proposals = propose(one.service, one.address).await;
             proposals.retain(|check| matches!(check.probe, Probe::Progress(_)));
             checks.add(one.group, proposals);
         }
     }
     checks.tables()
+}
+
+/// A proxy that binds all addresses also listens on those of a group whose clients never use it. So among
+/// several groups, only a check of the service shows that.
+fn depends_on_service(config: &Config, one: &Served<'_>) -> bool {
+    let is_of_service = |check: &Check| {
+        let commands = Commands::of_check(check, read_script);
+        matches!(&check.what, Probe::Unit(watched) if watched == one.unit())
+            || commands.looks_for(one.unit())
+            || commands.manages(one.unit())
+    };
+    config.groups.len() == 1 || config.checks_of(&one.group.name).any(is_of_service)
 }
 
 fn notices_hang(config: &Config, group: &Group) -> bool {

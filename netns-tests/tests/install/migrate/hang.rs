@@ -1,5 +1,7 @@
 //! The check for a hung proxy that `--finish` adds.
 
+use std::net::Ipv4Addr;
+
 use netns_tests::{Result, Stamp};
 
 use super::afterwards::instance;
@@ -25,6 +27,23 @@ fn the_address_leaves_a_hung_proxy_after_finish_alone() -> Result {
     for text in [preview, printed] {
         assert!(text.contains("    progress = \"haproxy.service\""), "{text}");
     }
+    Ok(())
+}
+
+#[test]
+fn a_group_that_never_watched_the_proxy_gets_no_check_of_it() -> Result {
+    let file = |priority| {
+        let script = "vrrp_script alive {\nscript \"/usr/bin/pidof haproxy\"\n}\n";
+        let web = instance("web", VIP.into(), priority, "track_script {\nalive\n}");
+        let db = instance("db", Ipv4Addr::new(192, 168, 34, 86).into(), priority, "");
+        format!("{script}{web}{db}")
+    };
+    let scene = Scene::with_files("two-groups", [file(150), file(140)])?;
+    scene.migrate_pair()?;
+    scene.type_block(0, "console finish");
+
+    let finished = scene.file(0);
+    assert!(finished.contains("progress = \"haproxy.service\"\ngroups = [\"web\"]"), "{finished}");
     Ok(())
 }
 
