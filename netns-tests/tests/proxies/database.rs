@@ -306,7 +306,7 @@ fn a_check_that_waits_in_a_paused_pooler_leaves_few_connections_there() -> Resul
 
     // One is the check's line, and one may be a check of HAProxy.
     let count = stack.connections_to_pooler()?;
-    assert!((1..=7).contains(&count), "{count} connections");
+    assert!((1..=8).contains(&count), "{count} connections");
     assert_eq!(stack.site.changes(), changes);
     Ok(())
 }

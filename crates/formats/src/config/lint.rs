@@ -205,11 +205,18 @@ pub fn haproxy_binds(text: &str) -> Vec<Bind> {
 /// The backends to which each port in HAProxy's configuration may lead. A port is missing if a variable
 /// chooses its backend.
 pub fn haproxy_backends(text: &str) -> BTreeMap<u16, BTreeSet<&str>> {
-    const SECTIONS: [&str; 4] = ["defaults", "frontend", "listen", "backend"];
+    const SECTIONS: [&str; 6] = ["global", "peers", "defaults", "frontend", "listen", "backend"];
     let lines: Vec<_> = text.lines().map(bare_words).filter(|words| !words.is_empty()).collect();
 
     let (mut found, mut inherited) = (BTreeMap::<_, BTreeSet<_>>::new(), Vec::new());
     for section in lines.chunk_by(|_, next| !SECTIONS.contains(&next[0])) {
+        if matches!(section[0][0], "global" | "peers") {
+            for port in section.iter().filter_map(|line| port_of_haproxy_itself(line)) {
+                found.entry(port).or_default();
+            }
+            continue;
+        }
+
         let (mut ports, mut backends) = (Vec::new(), inherited.clone());
         for line in section {
             match line.as_slice() {
@@ -229,6 +236,17 @@ pub fn haproxy_backends(text: &str) -> BTreeMap<u16, BTreeSet<&str>> {
 
     found.retain(|_, backends| !backends.iter().any(|name| name.contains(['%', '$'])));
     found
+}
+
+/// The port on which HAProxy talks to its peers or to an operator, if this line has one.
+fn port_of_haproxy_itself(line: &[&str]) -> Option<u16> {
+    let (["peer" | "server", _, address, ..]
+    | ["bind", address, ..]
+    | ["stats", "socket", address, ..]) = line
+    else {
+        return None;
+    };
+    address.rsplit_once(':')?.1.parse().ok()
 }
 
 /// Whether a section of HAProxy and its backends have statistics or metrics, and no server.

@@ -21,7 +21,7 @@ use super::{Kind as _, Limit, ProbeResult};
 const LONGEST_CALL: Duration = Duration::from_secs(30);
 /// After how many seconds of a wait a second connection is tried. Being turned away fails a check only after
 /// 5 s, so an earlier try would gain nothing. A queue or a paused pooler keeps each one, so there are few.
-const SECOND_TRIES: [u64; 4] = [4, 7, 12, 18];
+const SECOND_TRIES: [u64; 7] = [4, 7, 12, 18, 24, 30, 45];
 
 /// What a run has heard.
 pub(super) enum Heard {
@@ -134,7 +134,7 @@ mod tests {
             line.waits_since = Some(began);
 
             let is_due = |second: &u64| line.take_second_try(began + Duration::from_secs(*second));
-            assert_eq!((0..600).filter(is_due).collect::<Vec<_>>(), [4, 7, 12, 18]);
+            assert_eq!((0..600).filter(is_due).collect::<Vec<_>>(), SECOND_TRIES);
         }
     }
 }

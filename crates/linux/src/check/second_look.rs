@@ -351,7 +351,10 @@ mod tests {
             frontend figures\n bind :7000\n stats enable
             frontend mapped\n bind :5003\n use_backend %[dst_port,map(/etc/ports)]
             defaults\n default_backend writes
-            frontend inheriting\n bind :5004";
+            frontend inheriting\n bind :5004
+            peers tables\n peer hap1 hap1:1024
+            peers secure\n bind :1025 ssl\n server hap1
+            global\n stats socket ipv4@127.0.0.1:9000 level admin";
 
         for (others, expected) in [
             (&[5432][..], Some(true)),
@@ -360,6 +363,7 @@ mod tests {
             (&[5004], Some(true)),
             (&[5003, 5432], Some(true)),
             (&[5001, 7000], Some(false)),
+            (&[1024, 1025, 9000], Some(false)),
             (&[5001, 5003], None),
             (&[9999], None),
         ] {
