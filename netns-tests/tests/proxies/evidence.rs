@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
 use netns_tests::netns::run_in;
-use netns_tests::nspawn::Rootfs;
+use netns_tests::nspawn::{Host as Machine, Rootfs};
 use netns_tests::three_nodes::VIP;
 use netns_tests::{Error, Host, Result, pause, wait_until};
 
@@ -130,8 +130,28 @@ fn a_holder_whose_connections_are_cut_too_gives_way_to_a_backup_that_is_not_read
 
 #[test]
 fn served_connections_do_not_keep_new_clients_from_a_ready_backup() -> Result {
-    let site = Site::with("old-only", 2, NGINX, "")?;
-    let ((holder, backup), client) = (site.settle(), site.wait_for_connection()?);
+    new_clients_reach_the_backup("old-only", |_| Ok(()))
+}
+
+#[test]
+fn served_connections_do_not_keep_new_clients_from_a_backup_that_lacks_a_site() -> Result {
+    new_clients_reach_the_backup("dashboard", |holder| {
+        holder.sh(
+            "echo 'server { listen 80; server_name dashboard; }' >/etc/nginx/conf.d/dashboard.conf
+             systemctl reload nginx",
+        );
+        wait_status(holder, "lacks the site dashboard").map(drop)
+    })
+}
+
+fn new_clients_reach_the_backup(
+    label: &str,
+    prepare_holder: impl Fn(&Machine) -> Result,
+) -> Result {
+    let site = Site::with(label, 2, NGINX, "")?;
+    let (holder, backup) = site.settle();
+    prepare_holder(&site.machines[holder])?;
+    let client = site.wait_for_connection()?;
     pause(PROBE_TIME);
 
     add_rule(&site.hosts[holder], "tcp dport 80 tcp flags syn drop")?;

@@ -45,7 +45,7 @@ use vipd_data::event::range::{EVERY_GROUP, GroupRange, within};
 use vipd_data::event::{Action, ProbeEvent};
 use vipd_data::message::{Outcome, Probe};
 use vipd_data::status::Standing;
-use vipd_data::status::answer::Answer;
+use vipd_data::status::answer::{Answer, Requirement};
 use vipd_formats::config::{PortKind, WatchedPort};
 use vipd_formats::types::{GroupId, IfIndex, Instant, VoterIx, Voters};
 use vipd_formats::wire::peer::client_probe::{Finding, ProbeReport, Reach, Sighting};
@@ -657,7 +657,7 @@ impl ClientProbe {
                     port.and_then(|port| probe.comparison.reply(me, port)) == Some(Reply::Accepted);
                 situation.has_ready_backup = group.is_active()
                     && all.iter().any(|seen| seen.sighting.finding.is_silent())
-                    && ready_backups(host, health, now, group) != Voters::NONE;
+                    && has_working_backup(host, health, now, group);
 
                 let mut limits = probe.reachability.update(now, (group, port), &all, &situation);
                 if let Some(address) =
@@ -707,6 +707,20 @@ fn ready_backups(host: &Host, health: &PeerHealth, now: Instant, group: &Group) 
         matches!(health.answer(now, *node, &group.config.name), Some((Answer::Yes, _)))
     };
     host.fit_successors(now, group).iter().filter(is_ready).collect()
+}
+
+/// Whether a node could take a group from this host, and is ready or only lacks a part of the offer. That
+/// serves new clients better than a host which serves none.
+fn has_working_backup(host: &Host, health: &PeerHealth, now: Instant, group: &Group) -> bool {
+    host.fit_successors(now, group).iter().any(|node| {
+        match health.answer(now, node, &group.config.name) {
+            Some((Answer::Yes, _)) => true,
+            Some((Answer::No(unmet) | Answer::NotYetKnown(unmet), _)) => {
+                unmet.requirement == Requirement::Offer
+            }
+            None => false,
+        }
+    })
 }
 
 /// Whether this host knows no holder of the group.
