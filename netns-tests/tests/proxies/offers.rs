@@ -184,6 +184,38 @@ fn a_holder_without_servers_gives_way_to_a_backup_that_keeps_its_orders() -> Res
 }
 
 #[test]
+fn an_earlier_order_keeps_the_address_in_a_shared_loss_but_not_in_one_of_the_holder() -> Result {
+    let site = Site::with("earlier", 2, HAPROXY, "")?;
+    let ((holder, backup), changes) = (site.settle(), site.changes());
+    site.order(holder, "set server shop/a state maint");
+    pause(3 * SECOND);
+
+    site.machines[backup].sh("app stop 8001");
+    site.machines[holder].sh("app stop 8001");
+    pause(PATIENCE);
+    assert_eq!((site.changes(), site.status_of("shop")), (changes, Some(503)));
+
+    site.machines[backup].sh("app start 8001");
+    site.wait_holder(backup)?;
+    site.wait_served("shop")
+}
+
+#[test]
+fn a_page_in_place_of_all_servers_is_no_loss() -> Result {
+    let site = Site::with("page", 2, HAPROXY, "")?;
+    let ((holder, backup), changes) = (site.settle(), site.changes());
+
+    for host in [holder, backup] {
+        site.edit_haproxy(host, "/^ server a/d; s/^ server b.*/ http-request return status 200/");
+        site.wait_served("shop")?;
+        pause(PATIENCE);
+    }
+    assert_eq!((site.changes(), site.status_of("shop")), (changes, Some(200)));
+    site.assert_safe();
+    Ok(())
+}
+
+#[test]
 fn a_window_that_begins_with_a_reload_outlasts_a_restart_of_the_application_and_of_vipd() -> Result
 {
     let site = Site::with("window", 2, HAPROXY, "")?;

@@ -129,10 +129,14 @@ impl Past {
         self.has_had_weight |=
             found.has_balanced || found.servers.iter().any(|server| server.has_weight);
 
+        let was_lost = before.is_some_and(is_empty) && self.orders.is_empty();
         let mut backend = Backend::default();
         for server in &found.servers {
             let was = before.and_then(|before| before.state_of(&server.name));
-            let is_new_order = || circumstances.is_new_order(&found.name, server, was);
+            // An order for a failed server counts too, unless the whole backend was lost before it.
+            let was_in_use = was.is_some_and(|was| !was.is_out())
+                || (was == Some(ServerState::Failed) && look == Look::SameProcess && !was_lost);
+            let is_new_order = || circumstances.is_new_order(&found.name, server, was_in_use);
             let state = self.judge(server, was, is_new_order);
             let kind = if server.is_backup { &mut backend.spares } else { &mut backend.servers };
             kind.insert(server.name.clone(), state);
@@ -148,8 +152,6 @@ impl Past {
         self.has_served |=
             matches!(look, Look::First { .. }) && found.servers.iter().any(has_long_been_up);
         self.follow_service(now, &backend);
-        backend.was_served =
-            self.has_served && backend.servers.values().all(|state| state.is_out());
 
         // Requests that failed while the last server died show nothing.
         let counted = std::mem::replace(&mut self.failed_requests, found.failed_requests);
@@ -160,6 +162,12 @@ impl Past {
             self.asked_at = Some(now);
         }
         backend.is_asked = self.asked_at.is_some_and(|at| now < at + ASKED_FOR);
+
+        // A backend whose servers were deleted may now answer by itself.
+        let needs_servers = backend.is_asked || !found.servers.is_empty();
+        backend.was_served = self.has_served
+            && needs_servers
+            && backend.servers.values().all(|state| state.is_out());
         backend
     }
 
@@ -210,9 +218,8 @@ fn is_empty(backend: &Backend) -> bool {
 impl Circumstances<'_> {
     /// Whether an operator has put a server into its state since the last table. What a new HAProxy has from its
     /// configuration or from an old state file is no order.
-    fn is_new_order(self, backend: &str, server: &Server, was: Option<ServerState>) -> bool {
-        // A server that is added at run time begins in MAINT. One that had failed was lost before its order.
-        let was_in_use = was.is_some_and(|was| !was.is_out());
+    fn is_new_order(self, backend: &str, server: &Server, was_in_use: bool) -> bool {
+        // A server that is added at run time begins in MAINT.
         if self.look == Look::SameProcess {
             return was_in_use;
         }
@@ -303,6 +310,27 @@ mod tests {
 
         let steps = ["UP,1,9", "DRAIN,1,0", "UP,1,0", "DOWN,1,0", "MAINT,1,0"];
         assert_eq!(states(&steps.map(|step| table(1, 100, 0, &[step]))), [Disabled]);
+    }
+
+    #[test]
+    fn an_order_for_a_failed_server_counts_unless_the_backend_was_lost_before() {
+        let after = |steps: &[[&str; 2]]| {
+            states(&steps.iter().map(|step| table(1, 100, 0, step)).collect::<Vec<_>>())
+        };
+        let (up, down, maint) = ("UP,1,9", "DOWN,1,0", "MAINT,1,0");
+
+        assert_eq!(after(&[[down, up], [maint, maint]]), [TakenOut, TakenOut]);
+        assert_eq!(after(&[[down, up], [down, maint], [maint, maint]]), [TakenOut, TakenOut]);
+        assert_eq!(after(&[[down, up], [down, down], [maint, maint]]), [Disabled, Disabled]);
+    }
+
+    #[test]
+    fn a_backend_whose_servers_are_deleted_is_missed_only_if_it_fails_requests() {
+        let up = || table(1, 9, 0, &["UP,1,9"]);
+        let empty = |failed| table(2, 0, failed, &[]);
+
+        assert!(!after(&[up(), empty(0), empty(0)]).was_served);
+        assert!(after(&[up(), empty(0), empty(1)]).was_served);
     }
 
     #[test]

@@ -94,8 +94,8 @@ pub enum ServerState {
     Failed,
     /// An operator has set it to MAINT, DRAIN or weight 0.
     TakenOut,
-    /// It has such a state without an order: from HAProxy's start, or for lack of an address. Or it had failed
-    /// before the order.
+    /// It has such a state without an order: from HAProxy's start, or for lack of an address. Or its
+    /// backend was lost before the order.
     Disabled,
     /// It has yet to be checked, or has a state that vipd does not know. That proves nothing.
     #[serde(other)]

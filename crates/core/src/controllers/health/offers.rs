@@ -125,10 +125,9 @@ impl PeerHealth {
                 let backends = theirs.and_then(|offers| offers.backends.get(&*check.name));
                 (servers.and_then(|servers| servers.verdict), backends.cloned())
             };
-            (
-                check.name.clone(),
-                Haproxy { only_warns: check.effect == Effect::Warn, has_server, backends },
-            )
+            let only_warns = check.effect == Effect::Warn;
+            let has_lost_last = is_me && check.servers.has_lost_last();
+            (check.name.clone(), Haproxy { only_warns, has_server, backends, has_lost_last })
         };
         let checks = group.health.checks().iter().filter(|check| check.counts_servers());
 

@@ -22,6 +22,8 @@ pub(crate) struct Servers {
     /// See [`offer::Haproxy`] for these two.
     pub(crate) backends: Option<Arc<Backends>>,
     pub(crate) has_any: Option<bool>,
+    /// The last backends that had a server.
+    last_served: Option<Arc<Backends>>,
     /// When `has_any` last changed.
     pub(crate) since: Instant,
     /// Since when another host could serve in place of this one.
@@ -37,6 +39,16 @@ impl Servers {
             self.backends.clone_from(&result.backends);
         }
         self.set(now, result.backends.as_deref().and_then(offer::has_server));
+        if self.has_any == Some(true) {
+            self.last_served.clone_from(&self.backends);
+        }
+    }
+
+    /// See [`offer::Haproxy`].
+    pub(crate) fn has_lost_last(&self) -> bool {
+        let tables = self.last_served.as_deref().zip(self.backends.as_deref());
+        self.has_any == Some(false)
+            && tables.is_some_and(|(before, now)| !offer::has_new_order(before, now))
     }
 
     pub(super) fn set(&mut self, now: Instant, has_any: Option<bool>) {

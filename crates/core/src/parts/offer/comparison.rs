@@ -205,12 +205,22 @@ fn relief(holder: &Haproxy, backup: &Haproxy) -> Relief {
         return Relief::None;
     }
 
+    let Some(of_holder) = holder.backends.as_deref().filter(|all| super::has_taken_out(all)) else {
+        return Relief::Offered;
+    };
+
+    // An earlier order does not hold up a failover for servers that only the holder has lost.
+    let theirs = backup.backends.as_deref();
+    let is_failover =
+        holder.has_lost_last && theirs.is_none_or(|theirs| uses_failed(of_holder, theirs));
     // HAProxy does not share an operator's order.
-    let is_barred = holder.backends.as_deref().is_some_and(|of_holder| {
-        super::has_taken_out(of_holder)
-            && backup.backends.as_deref().is_none_or(|theirs| may_use_taken_out(of_holder, theirs))
-    });
-    if is_barred { Relief::Barred } else { Relief::Offered }
+    let keeps_orders = theirs.is_some_and(|theirs| !may_use_taken_out(of_holder, theirs));
+    if is_failover || keeps_orders { Relief::Offered } else { Relief::Barred }
+}
+
+fn uses_failed(holder: &Backends, backup: &Backends) -> bool {
+    beside(backup, holder)
+        .any(|(own, theirs)| own.is_usable() && theirs == Some(ServerState::Failed))
 }
 
 fn may_use_taken_out(holder: &Backends, backup: &Backends) -> bool {
@@ -229,7 +239,7 @@ fn may_use_taken_out(holder: &Backends, backup: &Backends) -> bool {
 }
 
 /// The state of each server, with that of its namesake on the `other` host.
-fn beside<'a>(
+pub(super) fn beside<'a>(
     own: &'a Backends,
     other: &'a Backends,
 ) -> impl Iterator<Item = (ServerState, Option<ServerState>)> {

@@ -37,6 +37,8 @@ pub(crate) struct Haproxy {
     pub(crate) has_server: Option<bool>,
     /// These outlast that, so that the failure of the holder does not make every backup its equal.
     pub(crate) backends: Option<Arc<Backends>>,
+    /// No order has taken out its last usable servers. Only this host knows that of itself.
+    pub(crate) has_lost_last: bool,
 }
 
 fn has_state(backends: &Backends, wanted: ServerState) -> bool {
@@ -68,4 +70,10 @@ fn has_only_unchecked(backends: &Backends) -> bool {
 
 pub(crate) fn has_taken_out(backends: &Backends) -> bool {
     has_state(backends, ServerState::TakenOut)
+}
+
+/// Whether an operator has since taken out a server that was usable `before`.
+pub(crate) fn has_new_order(before: &Backends, now: &Backends) -> bool {
+    comparison::beside(before, now)
+        .any(|(was, is)| was.is_usable() && is == Some(ServerState::TakenOut))
 }

@@ -13,13 +13,18 @@ struct Host {
     ports: BTreeSet<SocketAddr>,
     sites: BTreeSet<String>,
     backends: Backends,
+    has_lost_last: bool,
 }
 
 impl Host {
     fn offer(&self) -> Offer {
         let backends = Some(Arc::new(self.backends.clone()));
-        let haproxy =
-            Haproxy { only_warns: false, has_server: has_server(&self.backends), backends };
+        let haproxy = Haproxy {
+            only_warns: false,
+            has_server: has_server(&self.backends),
+            backends,
+            has_lost_last: self.has_lost_last,
+        };
         Offer {
             ports: Some(Arc::new(self.ports.clone())),
             sites: Some(Arc::new(Sites { names: Some(self.sites.clone()), doubt: None })),
@@ -75,8 +80,18 @@ fn backend() -> impl Strategy<Value = Backend> {
 
 fn host() -> impl Strategy<Value = Host> {
     let port = (1..3_u8, 1..4_u16).prop_map(|(n, port)| SocketAddr::from(([192, 0, 2, n], port)));
-    (btree_set(port, 0..3), btree_set("[xy]", 0..2), btree_map("[a-d]", backend(), 0..5))
-        .prop_map(|(ports, sites, backends)| Host { ports, sites, backends })
+    (
+        btree_set(port, 0..3),
+        btree_set("[xy]", 0..2),
+        btree_map("[a-d]", backend(), 0..5),
+        any::<bool>(),
+    )
+        .prop_map(|(ports, sites, backends, has_lost_last)| Host {
+            ports,
+            sites,
+            backends,
+            has_lost_last,
+        })
 }
 
 fn compared(holder: &Host, backup: &Host) -> Comparison {
@@ -167,6 +182,14 @@ fn a_holder_gives_way_only_to_a_backup_that_keeps_its_orders() {
     }
     assert!(moves(&Host::with(&[("app/a", Disabled)]), &Host::with(&[("app/a", Up)])));
     assert!(!moves(&Host::with(&[("app/a", Unknown)]), &Host::with(&[("app/a", Up)])));
+}
+
+#[test]
+fn an_earlier_order_keeps_the_address_only_if_the_backup_has_lost_the_other_servers_too() {
+    let holder =
+        Host { has_lost_last: true, ..Host::with(&[("app/a", TakenOut), ("app/b", Failed)]) };
+    assert!(moves(&holder, &Host::with(&[("app/a", Up), ("app/b", Up)])));
+    assert!(!moves(&holder, &Host::with(&[("app/a", Up), ("app/b", Failed)])));
 }
 
 #[test]
