@@ -179,6 +179,28 @@ fn a_stopped_proxy_outlasts_a_restart_of_vipd_until_clients_need_it() -> Result 
 }
 
 #[test]
+fn the_stop_of_a_proxy_that_runs_only_on_the_holder_ends_with_a_restart_of_vipd() -> Result {
+    let site = Site::with("stopped-active", 2, NGINX, "")?;
+    site.settle();
+    for machine in &site.machines {
+        machine.sh("systemctl disable -q nginx");
+    }
+    site.machines[0].sh(
+        "cd /root; sed 's/unit = \"nginx.service\"/&, run = \"active\"/; /^graceful/d' /etc/vipd/vipd.toml >new
+         vipctl apply --yes new",
+    );
+    let (holder, backup) = site.settle();
+
+    site.machines[holder].sh("systemctl stop nginx");
+    site.wait_holder(backup)?;
+    site.machines[holder].sh("systemctl restart vipd; vipctl wait --timeout 20s");
+
+    site.machines[backup].sh("systemctl stop vipd");
+    site.wait_holder(holder)?;
+    site.wait_for_connection().map(drop)
+}
+
+#[test]
 fn a_refused_reload_is_a_warning_until_one_works() -> Result {
     let site = Site::with("refused", 2, NGINX, "")?;
     let ((holder, _), changes) = (site.settle(), site.changes());

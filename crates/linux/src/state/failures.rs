@@ -49,7 +49,7 @@ struct Line {
     boot: String,
     /// The times of the failures in milliseconds: since 1970 (UTC), and on the boot clock.
     failures: Vec<(u64, i64)>,
-    /// Somebody has stopped the database. That counts only in the same boot.
+    /// Somebody has stopped the proxy. That counts only in the same boot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     stopped: bool,
 }

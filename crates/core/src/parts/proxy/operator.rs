@@ -61,9 +61,12 @@ impl ProxySupervisor {
         self.is_stopped_by_operator() && self.config.is_database_server()
     }
 
-    /// Continues a stop after a restart of vipd.
+    /// Continues a stop after a restart of vipd. That of a proxy which runs only on the holder would not end
+    /// when clients need it, so it ends here.
     pub(crate) fn restore_stop(&mut self, now: Instant) {
-        self.history = History::stopped(now);
+        if self.config.run == Run::Always || self.config.is_database_server() {
+            self.history = History::stopped(now);
+        }
         self.is_stop_saved = true;
     }
 
