@@ -70,6 +70,18 @@ fn runs_on_every_host(unit: &str, setup: &str) -> Result {
 }
 
 #[test]
+fn an_haproxy_that_also_connects_from_that_address_runs_only_on_the_holder() -> Result {
+    let server = "default_backend app\\nbackend app\\n source 192.168.34.85\\n server a 192.168.34.10:80 check";
+    let setup = BOUND_HAPROXY.replace("http-request return status 204", server);
+    let site = Site::tunable("source", 1, &setup)?;
+
+    assert_says(&site.machines[0].sh(INIT), "only on the holder");
+    assert_untouched(&site.machines[0]);
+    assert!(!site.machines[0].sh("vipctl check 2>&1 || true").contains("ip_nonlocal_bind"));
+    Ok(())
+}
+
+#[test]
 fn an_haproxy_that_binds_the_floating_address_runs_on_every_host() -> Result {
     runs_on_every_host("haproxy", BOUND_HAPROXY)
 }

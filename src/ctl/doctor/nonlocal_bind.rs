@@ -99,8 +99,9 @@ async fn needed(config: &Config) -> Vec<(&Proxy, &str, Setting)> {
         };
 
         let service = Service::named(unit).await;
-        let settings: BTreeSet<_> =
-            addresses().filter(|ip| service.binds_floating(*ip)).map(Setting::of).collect();
+        let is_for_holder = |ip| proxy.run == Run::Active && service.has_as_source(ip);
+        let bound = addresses().filter(|ip| service.binds_floating(*ip) && !is_for_holder(*ip));
+        let settings: BTreeSet<_> = bound.map(Setting::of).collect();
         found.extend(settings.into_iter().map(|setting| (proxy, unit, setting)));
     }
     found

@@ -75,7 +75,12 @@ impl Service {
     /// Whether it is an HAProxy that reaches its servers only while its host has `address`, although it also
     /// runs on the backups.
     pub(crate) fn needs_as_source(&self, address: IpAddr) -> bool {
-        self.files.sources.contains(&address) && !self.needs(address)
+        self.has_as_source(address) && !self.needs(address)
+    }
+
+    /// Whether it is an HAProxy that connects to its servers from `address`.
+    pub(crate) fn has_as_source(&self, address: IpAddr) -> bool {
+        self.files.sources.contains(&address)
     }
 
     /// A warning if it listens only on other addresses than `address`.

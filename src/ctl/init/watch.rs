@@ -146,7 +146,8 @@ pub(in crate::ctl) fn proxy_line(service: &Service, run: Run) -> String {
 /// Lets vipd manage and check a unit.
 async fn proxy(name: &str, address: IpAddr) -> Watch {
     let (mut service, setting) = (Service::named(name).await, Setting::of(address));
-    let binds_floating = service.binds_floating(address);
+    // With that address as its source, a backup would take over with all servers marked down.
+    let binds_floating = service.binds_floating(address) && !service.has_as_source(address);
     service.gets_nonlocal_bind = binds_floating && (setting.is_on() || setting.can_change());
 
     let (service, unit) = (&service, &service.unit);
