@@ -203,6 +203,23 @@ fn a_host_whose_proxy_is_cut_off_from_the_database_loses_its_sessions() -> Resul
 }
 
 #[test]
+fn the_stopped_proxy_of_another_group_saves_no_session_of_a_host_that_is_cut_off() -> Result {
+    let stop_and_cut = |site: &Site, holder: usize, database: &Host| {
+        site.machines[0].sh(
+            r#"cd /root; sed '/^\[\[check\]\]/a groups = ["lb"]' /etc/vipd/vipd.toml >new
+            printf '[[group]]\nname = "web"\nvrid = 86\naddresses = ["192.168.34.86/24"]\n' >>new
+            echo 'proxy = { unit = "nginx.service" }' >>new; vipctl apply --yes new"#,
+        );
+        assert_eq!(site.settle().0, holder);
+
+        site.machines[holder].sh("systemctl stop nginx; sleep 3");
+        site.hosts[holder].cut_between(database).map(drop)
+    };
+    assert!(!job_survives("other-proxy", stop_and_cut)?);
+    Ok(())
+}
+
+#[test]
 fn a_database_role_without_the_right_to_end_sessions_is_reported() -> Result {
     let (mut cluster, database, _server) = scene("may-not", Some(""))?;
     let why =

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use vipd_data::event::Action;
 use vipd_data::status::Standing;
-use vipd_formats::config::{Config, Sessions, Subject};
+use vipd_formats::config::{Config, Group, Sessions, Subject};
 use vipd_formats::types::{FilePlace, GroupId, Instant, VoterIx};
 
 use crate::controllers::health::{PeerHealth, Report};
@@ -99,7 +99,13 @@ impl StaleSessions {
 }
 
 fn has_no_proxy(host: &Host, peer_health: &PeerHealth, now: Instant, node: VoterIx) -> bool {
-    host.config().groups.iter().any(|group| {
+    let config = host.config();
+    let leads_to_database = |group: &&Group| {
+        let mut checks = config.checks_of(&group.name);
+        checks.any(|check| check.what.subject() == Subject::Database { via_proxy: true })
+    };
+
+    config.groups.iter().filter(leads_to_database).any(|group| {
         let standing = peer_health.standing(now, node, &group.name);
         matches!(standing, Some(Standing::ProxyDown | Standing::Hung))
     })
