@@ -94,7 +94,10 @@ impl Lifecycle {
         due: Option<Instant>,
         out: &mut Vec<Action>,
     ) {
-        let Some(late) = due.map(|due| now.since(due.max(self.decided_at))) else { return };
+        // An election without a winner also makes timers due that ran out long before.
+        let elections = host.groups().values().filter_map(|g| g.health.election_failed_at());
+        let decided_at = elections.fold(self.decided_at, Instant::max);
+        let Some(late) = due.map(|due| now.since(due.max(decided_at))) else { return };
         // A long lease is there to ride out pauses, so only one that nearly ends it is reported.
         let terms = host.config().lease;
         let lease =

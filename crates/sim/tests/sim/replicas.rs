@@ -209,6 +209,7 @@ fn a_silent_primary_serves_again_if_nobody_is_promoted_until_somebody_is() {
         assert_eq!(world.holder(), None);
         world.run(3 * S);
         assert_eq!(world.holder(), Some(0));
+        assert_eq!(world.condition(0, "stalled"), None);
 
         let held = world.held;
         world.run(60 * S);

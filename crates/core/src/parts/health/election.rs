@@ -63,6 +63,15 @@ impl Health {
         }
     }
 
+    /// When an election has ended without a winner, while this host may still return for that reason.
+    pub(crate) fn election_failed_at(&self) -> Option<Instant> {
+        let times = self.checks.iter().filter_map(|check| match check.election {
+            Election::Failed { until } => Some(until.before(RETURN_TIME)),
+            Election::None | Election::Running { .. } | Election::Over => None,
+        });
+        times.max()
+    }
+
     /// When [`Health::follow_elections`] is due.
     pub(crate) fn election_deadline(&self) -> Option<Instant> {
         let deadlines = self.checks.iter().filter_map(|check| match check.election {
