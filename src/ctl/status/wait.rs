@@ -157,12 +157,20 @@ pub(in crate::ctl) async fn wait(common: &Common, timeout: Duration) -> Result<u
         if clock::now() >= began + timeout {
             return Err(failure);
         }
-        if clock::now() >= began + QUIET_TIME && !common.json && told.insert(awaited.clone()) {
+        if clock::now() >= began + QUIET_TIME
+            && !common.json
+            && told.insert(without_numbers(&awaited))
+        {
             // A closed stderr must not end the wait.
             let _ = writeln!(io::stderr(), "waiting: {awaited}");
         }
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+/// A countdown is no news.
+fn without_numbers(text: &str) -> String {
+    text.split(' ').filter(|word| word.parse::<f64>().is_err()).collect()
 }
 
 /// As root, lets vipd read a cluster key that was changed. Returns when vipd will have examined that.
