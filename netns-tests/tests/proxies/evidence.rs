@@ -137,7 +137,7 @@ fn served_connections_do_not_keep_new_clients_from_a_ready_backup() -> Result {
 fn served_connections_do_not_keep_new_clients_from_a_backup_that_lacks_a_site() -> Result {
     new_clients_reach_the_backup("dashboard", |holder| {
         holder.sh(
-            "echo 'server { listen 80; server_name dashboard; }' >/etc/nginx/conf.d/dashboard.conf
+            "sed -i 's/ }$/ server { listen 80; server_name dashboard; } }/' /etc/nginx/nginx.conf
              systemctl reload nginx",
         );
         wait_status(holder, "lacks the site dashboard").map(drop)

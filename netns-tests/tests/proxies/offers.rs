@@ -188,7 +188,7 @@ fn an_earlier_order_keeps_the_address_in_a_shared_loss_but_not_in_one_of_the_hol
     let site = Site::with("earlier", 2, HAPROXY, "")?;
     let ((holder, backup), changes) = (site.settle(), site.changes());
     site.order(holder, "set server shop/a state maint");
-    pause(3 * SECOND);
+    pause(PATIENCE + 2 * SECOND);
 
     site.machines[backup].sh("app stop 8001");
     site.machines[holder].sh("app stop 8001");

@@ -33,7 +33,7 @@ fn the_address_leaves_a_hung_proxy_after_finish_alone() -> Result {
 #[test]
 fn a_group_that_never_watched_the_proxy_gets_no_check_of_it() -> Result {
     let file = |priority| {
-        let script = "vrrp_script alive {\nscript \"/usr/bin/pidof haproxy\"\n}\n";
+        let script = "vrrp_script alive {\nscript \"/usr/bin/pgrep -x haproxy\"\n}\n";
         let web = instance("web", VIP.into(), priority, "track_script {\nalive\n}");
         let db = instance("db", Ipv4Addr::new(192, 168, 34, 86).into(), priority, "");
         format!("{script}{web}{db}")

@@ -15,6 +15,8 @@ use super::check::{CheckState, Health};
 /// For how long a host must have had no server while another one had some. When the servers change
 /// their roles, the proxies notice that some seconds apart.
 const COMPARED_FOR: Duration = Duration::from_secs(10);
+/// HAProxy may take this long to notice a loss, so an order within that time may have come after it.
+const NOTICED_WITHIN: Duration = Duration::from_secs(15);
 
 /// What one check knows about the servers of HAProxy.
 #[derive(Clone, Debug, Default)]
@@ -22,8 +24,10 @@ pub(crate) struct Servers {
     /// See [`offer::Haproxy`] for these two.
     pub(crate) backends: Option<Arc<Backends>>,
     pub(crate) has_any: Option<bool>,
-    /// The last backends that had a server.
-    last_served: Option<Arc<Backends>>,
+    /// When an operator last took a server out.
+    ordered_at: Instant,
+    /// When the last usable server was seen to go.
+    served_until: Instant,
     /// When `has_any` last changed.
     pub(crate) since: Instant,
     /// Since when another host could serve in place of this one.
@@ -34,25 +38,28 @@ pub(crate) struct Servers {
 
 impl Servers {
     pub(super) fn record(&mut self, now: Instant, result: &CheckResult) {
+        let before = self.backends.as_deref();
+        if result.backends.as_deref().is_some_and(|found| offer::has_new_order(before, found)) {
+            self.ordered_at = now;
+        }
+
         let cannot_run = result.verdict.is_none();
         if result.backends.is_some() || cannot_run {
             self.backends.clone_from(&result.backends);
         }
         self.set(now, result.backends.as_deref().and_then(offer::has_server));
-        if self.has_any == Some(true) {
-            self.last_served.clone_from(&self.backends);
-        }
     }
 
     /// See [`offer::Haproxy`].
     pub(crate) fn has_lost_last(&self) -> bool {
-        let tables = self.last_served.as_deref().zip(self.backends.as_deref());
-        self.has_any == Some(false)
-            && tables.is_some_and(|(before, now)| !offer::has_new_order(before, now))
+        self.has_any == Some(false) && self.served_until >= self.ordered_at + NOTICED_WITHIN
     }
 
     pub(super) fn set(&mut self, now: Instant, has_any: Option<bool>) {
         if self.has_any != has_any {
+            if self.has_any == Some(true) {
+                self.served_until = now;
+            }
             self.has_any = has_any;
             self.since = now;
             self.is_behind = false;

@@ -37,7 +37,7 @@ pub(crate) struct Haproxy {
     pub(crate) has_server: Option<bool>,
     /// These outlast that, so that the failure of the holder does not make every backup its equal.
     pub(crate) backends: Option<Arc<Backends>>,
-    /// No order has taken out its last usable servers. Only this host knows that of itself.
+    /// It has lost its last usable servers well after the last order. Only this host knows that of itself.
     pub(crate) has_lost_last: bool,
 }
 
@@ -72,8 +72,9 @@ pub(crate) fn has_taken_out(backends: &Backends) -> bool {
     has_state(backends, ServerState::TakenOut)
 }
 
-/// Whether an operator has since taken out a server that was usable `before`.
-pub(crate) fn has_new_order(before: &Backends, now: &Backends) -> bool {
-    comparison::beside(before, now)
-        .any(|(was, is)| was.is_usable() && is == Some(ServerState::TakenOut))
+/// Whether a server is taken out that was not `before`.
+pub(crate) fn has_new_order(before: Option<&Backends>, now: &Backends) -> bool {
+    let is_taken_out = |state| state == Some(ServerState::TakenOut);
+    comparison::beside(now, before.unwrap_or(&Backends::new()))
+        .any(|(is, was)| is_taken_out(Some(is)) && !is_taken_out(was))
 }
