@@ -43,7 +43,10 @@ fn a_group_that_never_watched_the_proxy_gets_no_check_of_it() -> Result {
     scene.type_block(0, "console finish");
 
     let finished = scene.file(0);
-    assert!(finished.contains("progress = \"haproxy.service\"\ngroups = [\"web\"]"), "{finished}");
+    assert!(
+        finished.contains("progress = \"haproxy.service\"\nport = 80\ngroups = [\"web\"]"),
+        "{finished}"
+    );
     Ok(())
 }
 
