@@ -26,14 +26,6 @@ impl Group {
     /// The worst that this host knows about its service.
     pub(crate) fn standing(&self) -> Standing {
         let proxy = match &self.proxy {
-            // `pg_ctl restart` brings a database back outside its unit.
-            Some(proxy)
-                if proxy.has_lasting_stop()
-                    && self.has_clients()
-                    && self.health.has_proof_of_service() =>
-            {
-                ProxyFact::Away
-            }
             Some(proxy) if !proxy.is_fit() => ProxyFact::Failed,
             // One that runs only on the holder is away after each move.
             Some(proxy) if proxy.should_run() && self.lacks_proxy() => ProxyFact::Away,

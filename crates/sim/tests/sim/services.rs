@@ -6,7 +6,7 @@ use std::time::Duration;
 use vipd_data::event::check::CheckResult;
 use vipd_data::event::decisions::{About, Topic};
 use vipd_data::event::{Event, ProxyEvent, ProxyOrder, UnitJob};
-use vipd_data::status::{Severity, Standing};
+use vipd_data::status::Severity;
 use vipd_formats::types::{GroupId, Mac};
 use vipd_sim::host::ETH0;
 use vipd_sim::service::Overload;
@@ -271,25 +271,6 @@ fn a_unit_of_the_holder_stays_stopped_until_a_cleanup_or_a_start() {
         }
         world.run(5 * S);
         assert_all_well(&world);
-    }
-}
-
-#[test]
-fn a_primary_that_serves_outside_its_unit_is_not_down() {
-    let lines = format!("proxy.unit = 'postgresql@15-main.service'\n{ROLE}");
-    for mut world in clusters(&lines, &[1, 2]) {
-        let holder = world.holder().unwrap();
-        let standing =
-            |world: &World| world.status(holder).groups[0].candidates[holder].standing.clone();
-        stop_unit(&mut world, holder);
-        world.run(5 * S);
-
-        assert_eq!(standing(&world), Some(Standing::Sound.into()));
-        assert!(world.condition(holder, "proxy-left-stopped").is_some());
-
-        world.check(holder, false);
-        world.run(5 * S);
-        assert_eq!(world.holder(), None);
     }
 }
 

@@ -267,12 +267,6 @@ impl Health {
         &self.checks
     }
 
-    /// Whether there are required checks, and all of them pass.
-    pub(crate) fn has_proof_of_service(&self) -> bool {
-        let mut required = self.checks.iter().filter(|check| check.is_required()).peekable();
-        required.peek().is_some() && required.all(|check| check.verdict == Some(true))
-    }
-
     pub(crate) fn get(&self, name: &str) -> Option<&CheckState> {
         self.checks.iter().find(|check| &*check.name == name)
     }

@@ -25,7 +25,7 @@ pub(crate) struct Facts<'a> {
 pub(crate) enum ProxyFact {
     /// It runs, or need not.
     AsIntended,
-    /// It is being restarted, or may run outside its unit. That counts only once a check has noticed.
+    /// It is being restarted. That counts only once a check has noticed.
     Away,
     /// It has failed too often, does not start, or was stopped by an operator.
     Failed,

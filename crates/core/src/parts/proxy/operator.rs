@@ -57,7 +57,7 @@ impl ProxySupervisor {
     }
 
     /// Whether a stop is in force that does not end when clients need the proxy.
-    pub(crate) fn has_lasting_stop(&self) -> bool {
+    fn has_lasting_stop(&self) -> bool {
         self.is_stopped_by_operator() && self.config.is_database_server()
     }
 
