@@ -38,8 +38,13 @@ pub(crate) struct Servers {
 
 impl Servers {
     pub(super) fn record(&mut self, now: Instant, result: &CheckResult) {
-        let before = self.backends.as_deref();
-        if result.backends.as_deref().is_some_and(|found| offer::has_new_order(before, found)) {
+        let (before, found) = (self.backends.as_deref(), result.backends.as_deref());
+        let has_any = found.and_then(offer::has_server);
+
+        // Neither an order after the loss begins a window, nor one that a new run finds beside a usable server.
+        let may_begin_window =
+            if before.is_some() { self.has_any != Some(false) } else { has_any != Some(true) };
+        if may_begin_window && found.is_some_and(|found| offer::has_new_order(before, found)) {
             self.ordered_at = now;
         }
 
@@ -47,7 +52,7 @@ impl Servers {
         if result.backends.is_some() || cannot_run {
             self.backends.clone_from(&result.backends);
         }
-        self.set(now, result.backends.as_deref().and_then(offer::has_server));
+        self.set(now, has_any);
     }
 
     /// See [`offer::Haproxy`].
@@ -118,5 +123,44 @@ impl Health {
     /// Whether it will be, if nothing changes.
     pub(super) fn may_lack_servers(&self) -> bool {
         self.checks.iter().any(|check| check.behind_since().is_some())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vipd_formats::wire::offer::Backend;
+    use vipd_formats::wire::offer::ServerState::{self, Failed, TakenOut, Up};
+
+    use super::*;
+
+    /// Each step has its second, and the states of three servers.
+    fn has_lost_last(steps: &[(u64, [ServerState; 3])]) -> bool {
+        let mut known = Servers::default();
+        for (second, states) in steps {
+            let servers = ["a", "b", "c"].map(str::to_owned).into_iter().zip(*states).collect();
+            let backends = [("app".to_owned(), Backend { servers, ..Backend::default() })].into();
+            let result = CheckResult {
+                verdict: Some(true),
+                backends: Some(Arc::new(backends)),
+                ..CheckResult::default()
+            };
+            known.record(Instant::BOOT + Duration::from_secs(100 + second), &result);
+        }
+        known.has_lost_last()
+    }
+
+    #[test]
+    fn only_an_order_shortly_before_the_loss_begins_a_window() {
+        let (up, ordered, lost) = ([Up; 3], [TakenOut, Up, Up], [TakenOut, Failed, Failed]);
+
+        assert!(has_lost_last(&[(0, up), (1, ordered), (20, lost)]));
+        assert!(!has_lost_last(&[(0, up), (15, ordered), (20, lost)]));
+        assert!(!has_lost_last(&[(0, up), (1, ordered), (20, [TakenOut; 3])]));
+
+        let late = [TakenOut, TakenOut, Failed];
+        assert!(has_lost_last(&[(0, up), (1, ordered), (20, lost), (25, late)]));
+
+        assert!(has_lost_last(&[(0, ordered), (4, lost)]), "after a restart of vipd");
+        assert!(!has_lost_last(&[(0, lost)]), "a new run cannot know");
     }
 }
