@@ -218,9 +218,10 @@ fn relief(holder: &Haproxy, backup: &Haproxy) -> Relief {
     if is_failover || keeps_orders { Relief::Offered } else { Relief::Barred }
 }
 
+/// Whether the backup uses a server that has failed on the holder, or that may have another name there.
 fn uses_failed(holder: &Backends, backup: &Backends) -> bool {
     beside(backup, holder)
-        .any(|(own, theirs)| own.is_usable() && theirs == Some(ServerState::Failed))
+        .any(|(own, theirs)| own.is_usable() && matches!(theirs, None | Some(ServerState::Failed)))
 }
 
 fn may_use_taken_out(holder: &Backends, backup: &Backends) -> bool {

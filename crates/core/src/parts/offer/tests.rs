@@ -189,6 +189,7 @@ fn an_earlier_order_keeps_the_address_only_if_the_backup_has_lost_the_other_serv
     let holder =
         Host { has_lost_last: true, ..Host::with(&[("app/a", TakenOut), ("app/b", Failed)]) };
     assert!(moves(&holder, &Host::with(&[("app/a", Up), ("app/b", Up)])));
+    assert!(moves(&holder, &Host::with(&[("app/other-name", Up)])));
     assert!(!moves(&holder, &Host::with(&[("app/a", Up), ("app/b", Failed)])));
 }
 
