@@ -40,7 +40,7 @@ IMAGE_PACKAGES = umoci busybox-static curl jq ca-certificates
 STACK_PACKAGES = $(TEST_PACKAGES) systemd-container debootstrap dbus procps postgresql-15
 FULL_PACKAGES = $(STACK_PACKAGES) git frr tshark iputils-ping polkitd clang llvm fence-agents openipmi ipmitool \
     python3-venv openssl qemu-system-x86 busybox-static cpio kmod e2fsprogs pgbouncer patroni python3-pysyncobj \
-    ipvsadm prometheus chromium fonts-dejavu-core $(IMAGE_PACKAGES) crun bird2
+    ipvsadm prometheus chromium fonts-dejavu-core $(IMAGE_PACKAGES) crun bird2 strace
 SLOW_PACKAGES = $(FULL_PACKAGES) lintian rpm g++ resource-agents awscli gobgpd
 
 bindir = $(DESTDIR)$(PREFIX)/bin

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixDatagram;
 
 use netns_tests::peer::vipd::{Vipd, binary};
@@ -70,6 +71,32 @@ fn a_systemd_that_reads_no_messages_delays_nothing() -> Result {
     let env = [("NOTIFY_SOCKET", path.to_str().expect("a plain path"))];
     let mut vipd = Vipd::start_program(&binary("vipd")?, &host, &file(""), &[], &env)?;
     vipd.wait_role(GROUP, "active", 30 * SECOND)?;
+    Ok(())
+}
+
+#[test]
+fn systemd_hears_that_vipd_is_ready_also_after_a_slow_start() -> Result {
+    let lab = Lab::new("slow-start")?;
+    let host = host(&lab, "hap1", 132)?;
+    let path = host.dir().join("notify");
+    let systemd = UnixDatagram::bind(&path).expect("a socket");
+    systemd.set_read_timeout(Some(30 * SECOND)).expect("a time limit");
+
+    // Only the core thread makes this call.
+    let slow = "strace -D -f -o /dev/null -e trace=mlockall -e inject=mlockall:delay_enter=3s";
+    let script = format!("#!/bin/sh\nexec {slow} {} \"$@\"\n", binary("vipd")?.display());
+    let program = host.write("slow-vipd", &script)?;
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("a program");
+
+    let env = [("NOTIFY_SOCKET", path.to_str().expect("a plain path"))];
+    let began = Stamp::now();
+    let _vipd = Vipd::start_program(&program, &host, &file(""), &[], &env)?;
+
+    let mut message = [0; 256];
+    let length = systemd.recv(&mut message).expect("a message");
+    let first = String::from_utf8_lossy(&message[..length]);
+    assert!(first.starts_with("READY=1"), "{first}");
+    assert!(Stamp::now() >= began + 3 * SECOND, "vipd was ready before its core thread");
     Ok(())
 }
 

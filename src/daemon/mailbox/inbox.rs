@@ -53,6 +53,14 @@ impl Inbox {
         }
     }
 
+    /// Waits for the first answer of the core thread. Returns `false` if the thread has ended instead.
+    ///
+    /// On a busy host, its start takes longer than [`ANSWER`]. The limit is `TimeoutStartSec=` of the unit.
+    pub(crate) async fn has_started(&self) -> bool {
+        let (to, answer) = oneshot::channel();
+        self.try_send(Input::Ping(to)).is_ok() && answer.await.is_ok()
+    }
+
     /// The status, as far as the core thread knows it.
     pub(crate) async fn status(&self) -> Result<Status, Unavailable> {
         self.ask(Input::Status).await.map(Loan::into_copy)
@@ -99,7 +107,7 @@ impl Inbox {
 }
 
 /// Asks whether all these core threads are alive; returns when the first of them answered.
-pub(crate) async fn ping(inboxes: &[Inbox]) -> Option<Instant> {
+async fn ping(inboxes: &[Inbox]) -> Option<Instant> {
     let answers = try_join_all(inboxes.iter().map(|inbox| inbox.ask(Input::Ping))).await;
     answers.ok()?.into_iter().min()
 }

@@ -17,7 +17,7 @@ use crate::api::web;
 use crate::daemon::mailbox::client_events::ClientEvent;
 use crate::daemon::mailbox::inbox::{self, ANSWER};
 use crate::daemon::mailbox::loans::Loan;
-use crate::daemon::mailbox::messages::{Input, Output};
+use crate::daemon::mailbox::messages::Output;
 use crate::daemon::rollout::listener;
 use crate::daemon::rollout::node::{NodeRollout, ThisNode};
 use crate::daemon::state::files::NodeFiles;
@@ -166,7 +166,7 @@ impl Service {
             self.shutdown_ordered.clone(),
             announce,
         ));
-        if shared.inbox.ask(Input::Ping).await.is_ok() {
+        if shared.inbox.has_started().await {
             notify::ready("running");
         }
         tasks.spawn(watchdog::keep(shared.inbox.clone(), self.reloader.watchdog.subscribe()));

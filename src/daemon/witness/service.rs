@@ -112,7 +112,8 @@ impl Service {
             let _ = stopped.await;
         }));
         let inboxes: Vec<_> = self.clusters.iter().map(|cluster| cluster.inbox.clone()).collect();
-        if inbox::ping(&inboxes).await.is_some() {
+        let started = join_all(inboxes.iter().map(Inbox::has_started)).await;
+        if !started.contains(&false) {
             let names: Vec<_> = self.clusters.iter().map(|cluster| cluster.name.as_str()).collect();
             tracing::info!(clusters = names.join(", "), "this witness has started to vote");
             notify::ready("voting");
