@@ -86,6 +86,7 @@ mod tests {
         let migrated = format!("{start}{REQUIRED_FOR_NOW}");
         let finished = swapped(&migrated, REQUIRED_FOR_NOW, PLACE).unwrap();
 
+        assert_eq!(swapped(&finished, PLACE, REQUIRED_FOR_NOW).unwrap(), migrated);
         assert_eq!(tightened(&finished), Some(config::parse(&migrated).unwrap().0));
         assert!(tightened(&migrated).is_none());
         assert!(tightened(&format!("{finished}effect = 'warn'\n")).is_none());

@@ -134,7 +134,7 @@ mod tests {
             line.waits_since = Some(began);
 
             let is_due = |second: &u64| line.take_second_try(began + Duration::from_secs(*second));
-            assert_eq!((0..600).filter(is_due).collect::<Vec<_>>(), SECOND_TRIES);
+            assert_eq!((0..600).filter(is_due).collect::<Vec<_>>(), [4, 7, 12, 18, 24, 30, 45]);
         }
     }
 }
