@@ -42,9 +42,8 @@ const NEWS_TIME: Duration = Duration::from_millis(1500);
 const EXPIRY_TIME: Duration = Notice::LIFETIME.saturating_add(NEWS_TIME);
 
 /// Keeps the wait going until its result is more than the view of a moment.
-#[derive(Default)]
 struct Confirmation {
-    first_answer: Option<Instant>,
+    first_answer: Instant,
     /// From when a look at the proxies counts.
     look_due: Instant,
     /// An earlier status has shown such a look, so this one has what was found.
@@ -54,19 +53,22 @@ struct Confirmation {
 }
 
 impl Confirmation {
-    /// See [`readiness`]. There is no summary yet if it has to be confirmed, and there is time for that.
-    async fn follow(
-        &mut self,
-        status: &Status,
-        is_time_up: bool,
-    ) -> Result<Option<Summary>, String> {
-        if self.first_answer.is_none() && status.offer_read.is_some() {
-            self.look_due = status.now + rest_of_reloads(status).await;
+    /// Begins with the first status. A look at the proxies counts only after `reloads`.
+    fn new(first: &Status, reloads: Duration) -> Self {
+        Self {
+            first_answer: first.now,
+            look_due: first.now + reloads,
+            has_looked: false,
+            outdated_until: Instant::BOOT,
         }
-        let since = *self.first_answer.get_or_insert(status.now);
+    }
+
+    /// See [`readiness`]. There is no summary yet if it has to be confirmed, and there is time for that.
+    fn follow(&mut self, status: &Status, is_time_up: bool) -> Result<Option<Summary>, String> {
+        let since = self.first_answer;
 
         let has_looked = self.has_looked || status.offer_read.is_none();
-        let is_new = status.offer_read >= Some(self.look_due.max(since));
+        let is_new = status.offer_read >= Some(self.look_due);
         self.has_looked = has_looked || is_new || status.now >= since + LOOK_LIMIT;
 
         let outcome = readiness(status, since);
@@ -86,6 +88,10 @@ impl Confirmation {
 
 /// For how long the old workers of a proxy that was just reloaded may still answer.
 async fn rest_of_reloads(status: &Status) -> Duration {
+    if status.offer_read.is_none() {
+        return Duration::ZERO;
+    }
+
     let proxies = status.groups.iter().filter_map(|group| group.proxy.as_ref());
     let names = proxies.map(|proxy| proxy.what.as_str());
     let units: BTreeSet<_> = names.filter(|name| name.ends_with(".service")).collect();
@@ -110,14 +116,25 @@ pub(in crate::ctl) async fn wait(common: &Common, timeout: Duration) -> Result<u
     let began = clock::now();
     let mut first_denial = None;
     let mut told = BTreeSet::new();
-    let mut confirmation = Confirmation::default();
+    let mut confirmation = None;
     let key_examined_at = examine_key(common);
     loop {
         // The directory of a witness appears only when it starts.
         let socket = if is_witness(common) { common.witness_socket() } else { common.socket() };
-        let (awaited, failure) = match Client::new(socket).status().await {
-            Ok(status) => match confirmation.follow(&status, clock::now() >= began + timeout).await
-            {
+        let answer = Client::new(socket).status().await;
+        let followed = match (answer, &mut confirmation) {
+            (Ok(first), None) => {
+                confirmation = Some(Confirmation::new(&first, rest_of_reloads(&first).await));
+                continue;
+            }
+            (Ok(status), Some(confirmation)) => {
+                Ok((confirmation.follow(&status, clock::now() >= began + timeout), status))
+            }
+            (Err(error), _) => Err(error),
+        };
+
+        let (awaited, failure) = match followed {
+            Ok((outcome, status)) => match outcome {
                 Ok(Some(_)) if awaits_key(&status, key_examined_at) => {
                     let awaited = "vipd has not examined the changed cluster key yet";
                     (awaited.to_owned(), Failure::Other(awaited.to_owned()))

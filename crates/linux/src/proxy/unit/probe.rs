@@ -85,8 +85,10 @@ pub async fn time_since_reload(unit: &str) -> Option<Duration> {
     let now = session.read().await.ok()?;
 
     let was_reloaded = now.running().is_some() && now.changed_us > now.active_since_us;
-    let changed = UNIX_EPOCH + Duration::from_micros(now.changed_us);
-    changed.elapsed().ok().filter(|_| was_reloaded)
+    if !was_reloaded {
+        return None;
+    }
+    (UNIX_EPOCH + Duration::from_micros(now.changed_us)).elapsed().ok()
 }
 
 impl Session {
