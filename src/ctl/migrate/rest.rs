@@ -97,11 +97,13 @@ pub(super) async fn checks_for_hang(config: &Config) -> Vec<String> {
 fn depends_on_service(config: &Config, one: &Served<'_>) -> bool {
     let is_of_service = |check: &Check| {
         let commands = Commands::of_check(check, read_script);
-        matches!(&check.what, Probe::Unit(watched) if watched == one.unit())
-            || commands.looks_for(one.unit())
-            || commands.manages(one.unit())
+        watches(check, one.unit()) || commands.looks_for(one.unit()) || commands.manages(one.unit())
     };
     config.groups.len() == 1 || config.checks_of(&one.group.name).any(is_of_service)
+}
+
+fn watches(check: &Check, unit: &str) -> bool {
+    matches!(&check.what, Probe::Unit(watched) if watched == unit)
 }
 
 fn notices_hang(config: &Config, group: &Group) -> bool {
@@ -220,7 +222,7 @@ fn gets_unit(config: &Config, served: &[Served<'_>], group: &Group, unit: &str) 
 impl Replaced {
     fn add_check(&mut self, check: &Check, unit: &str) {
         let (name, commands) = (&check.name, Commands::of_check(check, read_script));
-        let is_of_unit = matches!(&check.what, Probe::Unit(watched) if watched == unit);
+        let is_of_unit = watches(check, unit);
 
         if is_of_unit || commands.looks_for(unit) {
             let is_all = is_of_unit || commands.is_only_about(unit);
