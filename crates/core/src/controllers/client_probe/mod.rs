@@ -655,7 +655,7 @@ impl ClientProbe {
                     port.is_some_and(|port| probe.comparison.pass.is_closed_elsewhere(port));
                 situation.accepts_at_own_address =
                     port.and_then(|port| probe.comparison.reply(me, port)) == Some(Reply::Accepted);
-                situation.has_ready_backup = group.is_active()
+                situation.has_working_backup = group.is_active()
                     && all.iter().any(|seen| seen.sighting.finding.is_silent())
                     && has_working_backup(host, health, now, group);
 

@@ -49,8 +49,8 @@ pub(super) struct Situation<'a> {
     pub(super) is_port_closed_elsewhere: bool,
     /// It accepts their connections at the own address of this host.
     pub(super) accepts_at_own_address: bool,
-    /// A backup misses an answer of this holder, and one is ready.
-    pub(super) has_ready_backup: bool,
+    /// A backup misses an answer of this holder, and one works.
+    pub(super) has_working_backup: bool,
 }
 
 /// The backups agreed that this host did not answer.
@@ -292,7 +292,7 @@ impl Reachability {
 
             // A move would cut those connections, and their clients might fare worse afterwards.
             let is_served = |address: &IpAddr| self.served.contains_key(address);
-            self.kept = self.silent.filter(|one| is_served(one) && !situation.has_ready_backup);
+            self.kept = self.silent.filter(|one| is_served(one) && !situation.has_working_backup);
 
             let has_clients = self.used.keys().any(|address| group.addresses.has(*address));
             let is_unused = |one: &Sighting| {
