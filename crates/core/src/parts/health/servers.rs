@@ -44,7 +44,9 @@ impl Servers {
         // Neither an order after the loss begins a window, nor one that a new run finds beside a usable server.
         let may_begin_window =
             if before.is_some() { self.has_any != Some(false) } else { has_any != Some(true) };
-        if may_begin_window && found.is_some_and(|found| offer::has_new_order(before, found)) {
+        let changed =
+            found.filter(|found| before.is_none_or(|before| !std::ptr::eq(before, *found)));
+        if may_begin_window && changed.is_some_and(|found| offer::has_new_order(before, found)) {
             self.ordered_at = now;
         }
 
