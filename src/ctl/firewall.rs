@@ -189,9 +189,14 @@ impl Firewall {
         is_unread.then_some(Self::Unknown)
     }
 
-    /// Its name, and the lines that tell an operator how to open it. `None` if it is unknown.
+    /// Its name, and the lines that tell an operator how to open it. `None` if it is unknown, or needs
+    /// no rule for these openings.
     fn steps(&self, openings: &BTreeSet<Opening>) -> Option<(&'static str, String)> {
         let mut commands: Vec<_> = openings.iter().flat_map(|one| self.commands(one)).collect();
+        if commands.is_empty() {
+            return None;
+        }
+
         let by_hand =
             "Also allow ping, and add the rules to the file that the firewall loads at boot.\n";
 
@@ -411,6 +416,22 @@ mod tests {
             Firewall::Ufw { has_limit: true, knows_vrrp: true }.commands(&probe),
             ["ufw prepend allow from 192.0.2.2 to any port 80 proto tcp"]
         );
+    }
+
+    #[test]
+    fn a_new_port_of_a_check_gets_no_steps_without_a_rule() {
+        let probe = Opening { from: "192.0.2.2".to_owned(), traffic: Traffic::Probe(443) };
+        let openings = BTreeSet::from([probe]);
+        let firewalls = [
+            Firewall::Ufw { has_limit: false, knows_vrrp: true },
+            Firewall::Firewalld(Zones { active: String::new(), of_interface: None }),
+            Firewall::Iptables,
+            Firewall::Nftables(vec!["inet filter input".to_owned()]),
+        ];
+
+        for firewall in firewalls {
+            assert_eq!(firewall.steps(&openings), None);
+        }
     }
 
     #[test]
