@@ -184,7 +184,7 @@ fn other_adverts_are_refused_while_a_host_would_miss_them() -> Result {
 
     // A host that is gone for good is removed first, and the next file cannot bring it back.
     let alone = cluster.config_of(&[0]);
-    for (file, is_taken) in [(&alone, true), (&new, false), (&new.replace(&old, &alone), true)] {
+    for (file, is_taken) in [(&alone, true), (&new, false), (&with_version(&alone, 2), true)] {
         cluster.hosts[0].write("new.toml", file)?;
         assert_eq!(cluster.vipd(0).ctl(&apply)?.status.success(), is_taken, "{file}");
         assert_eq!(stored(&cluster, 0) == *file, is_taken);
@@ -236,7 +236,7 @@ fn apply_warns_of_a_new_address_that_another_machine_has() -> Result {
         cluster.ctl(0, &["apply", "--dry-run", &new.to_string_lossy()])
     };
     let (free, used) = (dry_run("192.168.34.201")?, dry_run("192.168.34.200")?);
-    assert!(free.contains("no connection is cut, unless a check"), "{free}");
+    assert!(free.contains("+ address 192.168.34.201") && !free.contains("in use"), "{free}");
     assert!(used.contains("in use") && used.contains(&cluster.client.mac()), "{used}");
     Ok(())
 }

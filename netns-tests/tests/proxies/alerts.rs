@@ -194,8 +194,11 @@ fn apply_names_a_new_check_that_fails_and_that_is_no_outage() -> Result {
     for typo in [8000, 800, 88] {
         assert!(apply(typo).contains("check app fails on hap1 and hap2"));
         for status in [site.status(0), site.status(1)] {
-            assert!(status.starts_with("WARNING") && status.contains("new check app"), "{status}");
+            assert!(status.starts_with("WARNING"), "{status}");
+            assert!(status.contains("has not passed on any host"), "{status}");
         }
+        // The first line names it once it counts against the holder.
+        site.wait_for_status("new check app")?;
         site.connect()?;
     }
     assert_eq!(site.changes(), changes);
