@@ -93,8 +93,14 @@ fn a_host_that_would_not_be_back_after_a_reboot_is_not_safe() -> Result {
 fn a_backup_whose_service_could_not_be_started_is_not_safe() -> Result {
     let on_holder = r#"s/unit = "nginx.service"/&, run = "active"/; /^graceful/d"#;
     let site = Site::with("masked", 2, &format!("{NGINX}; systemctl disable nginx"), on_holder)?;
+    let wait_until_ready = || {
+        for machine in &site.machines {
+            machine.wait_until("vipctl status | grep -q '^OK.*hap2 can take over'");
+            machine.sh("vipctl wait");
+        }
+    };
     site.machines[0].sh("vipctl move lb hap1");
-    wait_until_safe(&site);
+    wait_until_ready();
 
     let second = &site.machines[1];
     second.sh("systemctl mask nginx");
@@ -104,7 +110,7 @@ fn a_backup_whose_service_could_not_be_started_is_not_safe() -> Result {
     second.sh("systemctl restart vipd");
     second.wait_until("vipctl status --all | grep -q proxy-unknown");
     second.sh("systemctl unmask nginx");
-    wait_until_safe(&site);
+    wait_until_ready();
     second.sh("vipctl move lb hap2");
     site.wait_for_connection()?;
     Ok(())
