@@ -46,7 +46,7 @@ impl PeerWarnings {
         let mut notices = Vec::new();
         let mut before = std::mem::take(&mut self.sent);
         for group in &summary.groups {
-            let mut own = problems.iter().filter(|p| is_to_tell(summary, &group.name, p));
+            let mut own = problems.iter().filter(|p| is_to_tell(status, summary, &group.name, p));
             for place in 0..PLACES {
                 let key = (group.name.clone(), place);
                 let fact = Fact::Warning { group: &group.name, place };
@@ -145,9 +145,14 @@ fn warnings<'a>(status: &'a Status, group: &'a GroupStatus) -> impl Iterator<Ite
 }
 
 /// Whether a problem is a lasting warning about this host, which no other notice carries.
-fn is_to_tell(summary: &Summary, group: &str, problem: &Problem) -> bool {
+fn is_to_tell(status: &Status, summary: &Summary, group: &str, problem: &Problem) -> bool {
     let is_own = problem.host.as_ref().is_none_or(|host| *host == summary.node);
-    let has_lasted = age(summary, problem) >= LASTING;
+
+    // A host that has just joined needs that long to agree with the others on who votes.
+    let settling =
+        if problem.includes(&Name::Unsettled) { status.vote_time() } else { Duration::ZERO };
+    let has_lasted = age(summary, problem) >= LASTING + settling;
+
     problem.troubles(group) && is_own && has_lasted && !Name::from(&*problem.name).is_shared()
 }
 
