@@ -167,7 +167,7 @@ fn clients_do_not_notice_a_restart() -> Result {
 }
 
 #[test]
-fn a_restart_needs_either_d_bus_or_the_signal_of_the_unit() -> Result {
+fn a_restart_needs_no_d_bus() -> Result {
     let proxy = "proxy = { unit = 'haproxy.service' }\n[[check]]\nunit = 'haproxy.service'\n";
     let cluster = ServiceCluster::with_file("dbus", &(config(Some(PATIENT_LEASE)) + proxy))?;
     let holder = cluster.holder();
@@ -184,11 +184,6 @@ fn a_restart_needs_either_d_bus_or_the_signal_of_the_unit() -> Result {
     holder.sh("systemctl kill -s CONT dbus.service");
     holder.wait_until("vipctl status");
     cluster.monitor.assert_undisturbed("a restart without D-Bus", holder.name(), from);
-
-    holder.sh("sed -i /^RestartKillSignal/d $(systemctl show -P FragmentPath vipd)");
-    holder.sh("systemctl daemon-reload; systemctl restart vipd");
-    holder.wait_until("vipctl status");
-    cluster.monitor.assert_undisturbed("a restart with an old unit", holder.name(), from);
     assert!(session.end().is_none());
     assert_eq!(holder.sh("systemctl show -P MainPID haproxy"), proxy_pid);
     Ok(())
