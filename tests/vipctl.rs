@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use vipd_data::status::{PeerKind, PeerStatus, Status};
+use vipd_data::status::{CandidateStatus, PeerKind, PeerStatus, Readiness, Ready, Status};
 use vipd_linux::state::secret;
 
 use crate::fake::Daemon;
@@ -286,6 +286,40 @@ async fn a_move_says_that_clients_also_wait_for_a_proxy_that_must_start() {
     *daemon.fake.status.lock().unwrap() = Ok(status);
     let (_, out, _) = run(&daemon, &["move", "postgres", "hap2"]).await;
     assert!(out.ends_with("clients also wait while hap2 starts haproxy.service\n"), "{out}");
+}
+
+#[tokio::test]
+async fn a_move_or_standby_warns_of_what_the_new_holder_lacked_as_a_backup() {
+    let status = |holder: &str, of_hap2: Readiness| {
+        let candidate = |node: &str, readiness| CandidateStatus {
+            node: node.into(),
+            holds: node == holder,
+            readiness: Some(readiness),
+            ..CandidateStatus::default()
+        };
+        let mut status = crate::fake::status();
+        status.groups[0].active = Some(holder.into());
+        status.groups[0].candidates =
+            vec![candidate("hap1", Readiness::default()), candidate("hap2", of_hap2)];
+        status
+    };
+    let warning = "warning: clients of postgres may not be served: hap2 lacks a site\n";
+
+    let daemon = Daemon::start("vmovelacks");
+    for command in [&["move", "postgres", "hap2"][..], &["standby", "--force"]] {
+        for (ready, holder, expected) in [
+            (Ready::No, "hap2", warning),
+            (Ready::NotYetKnown, "hap2", ""),
+            (Ready::No, "hap1", ""),
+        ] {
+            let before = Readiness { ready, why: "hap2 lacks a site".into(), untested: None };
+            *daemon.fake.status.lock().unwrap() = Ok(status("hap1", before));
+            *daemon.fake.next_status.lock().unwrap() = Some(status(holder, Readiness::default()));
+
+            let (_, _, err) = run(&daemon, command).await;
+            assert_eq!(err, expected, "{command:?}, {ready:?}, {holder}");
+        }
+    }
 }
 
 /// hap1 holds `postgres` with a lease, and hap2 is able to take over.

@@ -75,7 +75,7 @@ async fn leave(
         say(common, &format!("nothing had to move, so {node} has no connections to finish\n"));
     }
     if let Ok(status) = client.status().await {
-        flaws::warn_of_holders(&status);
+        flaws::warn_of_holders(watch.before(), &status);
     }
 
     let drained = watch.report(common, &drains);

@@ -24,7 +24,6 @@ pub(super) struct DrainWatch<'a> {
     client: &'a Client,
     /// The seconds of `--graceful`.
     asked: Option<u32>,
-    /// The status before the command, if it could be read.
     before: Option<Status>,
 }
 
@@ -61,6 +60,11 @@ impl<'a> DrainWatch<'a> {
 
         wait_for_earlier(client, earlier).await?;
         Ok(Self { client, asked, before: client.status().await.ok() })
+    }
+
+    /// The status before the command, if it could be read.
+    pub(super) fn before(&self) -> Option<&Status> {
+        self.before.as_ref()
     }
 
     /// Whether the command succeeds only if its drains end as planned.

@@ -57,7 +57,7 @@ pub(super) async fn hand_over(
     let starts_proxy = more.is_some();
     say(common, &(view::moved(&report) + &more.unwrap_or_default()));
     if let Some(status) = &status {
-        flaws::warn_of_holders(status);
+        flaws::warn_of_holders(watch.before(), status);
     }
 
     let moved_on = if starts_proxy { watch_proxy_start(&client, group, node).await } else { None };

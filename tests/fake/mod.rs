@@ -26,11 +26,21 @@ use vipd_operations::rollout::report::FileState;
 pub(crate) struct Fake {
     pub(crate) events: EventLog,
     pub(crate) status: Mutex<Result<Status, Unavailable>>,
+    /// The status from the next move or decision on.
+    pub(crate) next_status: Mutex<Option<Status>>,
     pub(crate) reload: Mutex<Result<ReloadReport, ReloadError>>,
     /// The number of completed reloads.
     pub(crate) reloads: AtomicU32,
     /// The number of requests for connections.
     pub(crate) asked: AtomicU32,
+}
+
+impl Fake {
+    fn change_status(&self) {
+        if let Some(next) = self.next_status.lock().unwrap().take() {
+            *self.status.lock().unwrap() = Ok(next);
+        }
+    }
 }
 
 impl Backend for Fake {
@@ -39,6 +49,7 @@ impl Backend for Fake {
     }
 
     async fn hand_over(&self, group: String, to: String) -> Result<MoveReport, ReloadError> {
+        self.change_status();
         match to.as_str() {
             "hap2" => Ok(MoveReport { group, from: "hap1".into(), to, gap_us: Some(2_140) }),
             _ => Err(ReloadError::Refused(format!("no node {to:?}; the file has hap1, hap2"))),
@@ -87,6 +98,7 @@ impl Backend for Fake {
     }
 
     async fn decide(&self, asked: DecisionRequest) -> Result<DecisionReport, ReloadError> {
+        self.change_status();
         if asked.node.as_deref() == Some("hap9") {
             return Err(ReloadError::Refused("no node \"hap9\"".to_owned()));
         }
@@ -181,6 +193,7 @@ impl Daemon {
             status: Mutex::new(Ok(status())),
             reload: Mutex::new(Ok(ReloadReport::default())),
             reloads: AtomicU32::new(0),
+            next_status: Mutex::default(),
             asked: AtomicU32::new(0),
         });
         let mut daemon = Self { dir, fake, access, stop: None, server: None };
