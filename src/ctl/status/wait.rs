@@ -121,41 +121,36 @@ pub(in crate::ctl) async fn wait(common: &Common, timeout: Duration) -> Result<u
     loop {
         // The directory of a witness appears only when it starts.
         let socket = if is_witness(common) { common.witness_socket() } else { common.socket() };
-        let answer = Client::new(socket).status().await;
-        let followed = match (answer, &mut confirmation) {
-            (Ok(first), None) => {
-                confirmation = Some(Confirmation::new(&first, rest_of_reloads(&first).await));
-                continue;
-            }
-            (Ok(status), Some(confirmation)) => {
-                Ok((confirmation.follow(&status, clock::now() >= began + timeout), status))
-            }
-            (Err(error), _) => Err(error),
-        };
+        let (awaited, failure) = match Client::new(socket).status().await {
+            Ok(status) => {
+                let confirmation = match &mut confirmation {
+                    Some(begun) => begun,
+                    none => none.insert(Confirmation::new(&status, rest_of_reloads(&status).await)),
+                };
 
-        let (awaited, failure) = match followed {
-            Ok((outcome, status)) => match outcome {
-                Ok(Some(_)) if awaits_key(&status, key_examined_at) => {
-                    let awaited = "vipd has not examined the changed cluster key yet";
-                    (awaited.to_owned(), Failure::Other(awaited.to_owned()))
+                match confirmation.follow(&status, clock::now() >= began + timeout) {
+                    Ok(Some(_)) if awaits_key(&status, key_examined_at) => {
+                        let awaited = "vipd has not examined the changed cluster key yet";
+                        (awaited.to_owned(), Failure::Other(awaited.to_owned()))
+                    }
+                    // All is ready so far, so no message is due.
+                    Ok(None) => {
+                        tokio::time::sleep(PAUSE).await;
+                        continue;
+                    }
+                    Ok(Some(summary)) => {
+                        let text = if common.json { json(&summary) } else { success(&summary) };
+                        return print(text.as_bytes()).map(|()| exit::OK);
+                    }
+                    Err(missing) => {
+                        let failure = Failure::Other(format!(
+                            "after {} s, {missing}\nDo not stop another host yet. `vipctl status` says more",
+                            timeout.as_secs()
+                        ));
+                        (missing.lines().next().unwrap_or_default().to_owned(), failure)
+                    }
                 }
-                // All is ready so far, so no message is due.
-                Ok(None) => {
-                    tokio::time::sleep(PAUSE).await;
-                    continue;
-                }
-                Ok(Some(summary)) => {
-                    let text = if common.json { json(&summary) } else { success(&summary) };
-                    return print(text.as_bytes()).map(|()| exit::OK);
-                }
-                Err(missing) => {
-                    let failure = Failure::Other(format!(
-                        "after {} s, {missing}\nDo not stop another host yet. `vipctl status` says more",
-                        timeout.as_secs()
-                    ));
-                    (missing.lines().next().unwrap_or_default().to_owned(), failure)
-                }
-            },
+            }
             Err(error) => {
                 if matches!(error, ClientError::Permission { .. })
                     && clock::now() > *first_denial.get_or_insert(clock::now()) + PERMISSION_LIMIT
