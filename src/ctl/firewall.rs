@@ -63,13 +63,15 @@ pub(super) async fn advice(config: &Config, me: &str) -> String {
     }
     let Some(firewall) = Firewall::find(config).await else { return String::new() };
 
-    let Some((name, steps)) = firewall.steps(&openings) else {
+    if matches!(firewall, Firewall::Unknown) {
         return format!(
             "vipd cannot tell what the firewall of this host lets in. The other hosts need UDP and \
              TCP port {}, IP protocol 112 (VRRP) and ping.\n\n",
             config.port
         );
-    };
+    }
+
+    let Some((name, steps)) = firewall.steps(&openings) else { return String::new() };
     let ports = proxy_ports(&firewall, config, me).unwrap_or_default();
     format!(
         "This host runs {name}. Unless you have already let the other hosts in, run:\n{steps}{ports}\n"
@@ -193,10 +195,7 @@ impl Firewall {
     /// no rule for these openings.
     fn steps(&self, openings: &BTreeSet<Opening>) -> Option<(&'static str, String)> {
         let mut commands: Vec<_> = openings.iter().flat_map(|one| self.commands(one)).collect();
-        if commands.is_empty() {
-            return None;
-        }
-
+        let needs_rule = !commands.is_empty();
         let by_hand =
             "Also allow ping, and add the rules to the file that the firewall loads at boot.\n";
 
@@ -210,7 +209,7 @@ impl Firewall {
             Self::Nftables(_) => ("nftables", by_hand),
             Self::Unknown => return None,
         };
-        Some((name, format!("  sudo {}\n{more}", commands.join("\n  sudo "))))
+        needs_rule.then(|| (name, format!("  sudo {}\n{more}", commands.join("\n  sudo "))))
     }
 
     /// The commands that open a TCP port in both families.
