@@ -17,6 +17,8 @@ const CHECK_INTERVAL: Real = 10 * MS;
 /// How long no host may serve with the default term, although one is able to. The longest wait is
 /// for the votes of a holder that failed during a planned restart.
 const MAX_UNSERVED: Real = 2200 * MS;
+/// A holder that has been refused an added address asks again within this time.
+const RETRY_FOR_ADDED: Real = 400 * MS;
 /// A node preempts only when it has heard the holder for this long.
 pub(super) const READY_AFTER: Real = 3500 * MS;
 
@@ -39,8 +41,8 @@ impl World {
             return;
         }
         self.unserved.checked_at = self.now;
-        let limit = MAX_UNSERVED * (self.vote() / MS).max(240) / 240;
         for group in 0..self.files[self.latest()].config.groups.len().min(4) {
+            let limit = self.unserved_limit(group);
             let is_held = !self.holders(group).is_empty();
             let is_connected = !is_held
                 && self.has_majority(|host| self.runs(host), |host| self.has_working_link(host));
@@ -84,6 +86,17 @@ impl World {
         } else {
             Some(Excuse::DaemonsDecline)
         }
+    }
+
+    fn unserved_limit(&self, group: usize) -> Real {
+        let config = &self.files[self.latest()].config.groups[group];
+        let serves_part = self.hosts.iter().any(|host| {
+            host.is_open(self.now, &config.name)
+                && config.addresses.iter().any(|address| host.serves(self.now, address.ip))
+        });
+
+        let retry = if serves_part { RETRY_FOR_ADDED } else { 0 };
+        (MAX_UNSERVED + retry) * (self.vote() / MS).max(240) / 240
     }
 
     fn runs(&self, host: usize) -> bool {
