@@ -303,6 +303,29 @@ fn backends_that_have_long_been_dead_hide_no_loss_on_the_holder() -> Result {
 }
 
 #[test]
+fn a_move_to_a_backup_that_has_lost_a_backend_stays_a_warning() -> Result {
+    let more = "backend wiki\n server a 127.0.0.1:8002 check inter 500ms\nEND\napp start 8002; systemctl enable";
+    let site = Site::with("lostmove", 2, &HAPROXY.replace("END\nsystemctl enable", more), "")?;
+    let (holder, backup) = site.settle();
+    site.machines[backup].sh("app stop 8002");
+    for machine in &site.machines {
+        wait_status(machine, "NOT SAFE")?;
+    }
+
+    let command = format!("vipctl move lb hap{} --graceful 0 2>&1", backup + 1);
+    let said = site.machines[holder].sh(&command);
+    assert!(said.contains("warning") && said.contains("the backend wiki"), "{said}");
+
+    pause(SECOND);
+    for machine in &site.machines {
+        let status = status_text(machine);
+        assert!(status.starts_with("WARNING") && status.contains("the backend wiki"), "{status}");
+    }
+    assert_eq!(site.status_of("wiki"), Some(503));
+    Ok(())
+}
+
+#[test]
 fn each_of_thirty_groups_knows_that_the_backup_lacks_a_backend() -> Result {
     let site = Site::with("thirty", 2, HAPROXY, "")?;
     let group = |n| {

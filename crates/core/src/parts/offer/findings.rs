@@ -134,9 +134,7 @@ impl Findings {
 
         let before = self.scene.as_ref().map(|before| before.holder.0);
         if before != Some(*holder) {
-            let was_short = |backup: &OfBackup| backup.absent.is_some() || backup.lost.is_some();
-            let former = before.filter(|_| self.backups.get(holder).is_some_and(was_short));
-            *self = Self { is_current: true, former, ..Self::default() };
+            self.change_holder(before, *holder);
         }
 
         let earlier_ports = self.scene.as_ref().and_then(|earlier| earlier.holder.1.ports.as_ref());
@@ -158,6 +156,16 @@ impl Findings {
 
         self.review_holder(now, offer, &scene.rules, &elsewhere);
         self.scene = Some(scene);
+    }
+
+    /// Begins anew, but what the new holder has lacked as a backup needs no time to be proven again.
+    fn change_holder(&mut self, before: Option<VoterIx>, holder: VoterIx) {
+        let OfBackup { absent, lost, .. } = self.backups.remove(&holder).unwrap_or_default();
+        let former = before.filter(|_| absent.is_some() || lost.is_some());
+
+        let of_former = OfBackup { lost_on_holder: lost, ..OfBackup::default() };
+        let backups = former.map(|former| (former, of_former)).into_iter().collect();
+        *self = Self { is_current: true, backups, former, ..Self::default() };
     }
 
     fn review_holder(

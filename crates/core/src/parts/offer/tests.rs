@@ -1,11 +1,13 @@
 use proptest::collection::{btree_map, btree_set};
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
+use vipd_formats::types::{Instant, VoterIx};
 use vipd_formats::wire::offer::ServerState::{
     Disabled, Failed, TakenOut, Unknown, Up, WithoutCheck,
 };
 
 use super::comparison::{Comparison, Missing, Relief, Rules, compare};
+use super::findings::{Findings, Scene};
 use super::*;
 
 #[derive(Clone, Debug, Default)]
@@ -205,6 +207,32 @@ fn blue_and_green_differ_on_purpose_until_a_client_asks_the_holder_for_its_empty
         (found.lost, found.lost_on_holder),
         (vec!["blue".to_owned()], vec!["green".to_owned()])
     );
+}
+
+#[test]
+fn a_backend_that_the_backup_had_lost_counts_at_once_when_it_becomes_the_holder() {
+    let with_api = |state| {
+        let mut host = Host::with(&[("app/a", Up), ("api/a", state)]);
+        host.backends.get_mut("api").unwrap().was_served = true;
+        host.offer()
+    };
+    let scene = |holder: (u8, Offer), backup: (u8, Offer)| Scene {
+        holder: (VoterIx(holder.0), holder.1),
+        backups: [(VoterIx(backup.0), backup.1)].into(),
+        rules: Rules::default(),
+    };
+
+    for (before, after, is_lost) in
+        [(Failed, Failed, true), (Failed, Up, false), (Up, Failed, false)]
+    {
+        let (mut findings, moved_at) = (Findings::default(), Instant::BOOT + SERVERS_SPREAD);
+        findings.update(Instant::BOOT, Some(scene((0, with_api(Up)), (1, with_api(before)))));
+        findings.update(moved_at, None);
+        findings.update(moved_at, Some(scene((1, with_api(after)), (0, with_api(Up)))));
+
+        let lost = findings.of_backup(VoterIx(0)).unwrap().lost_on_holder(moved_at);
+        assert_eq!(lost.is_some(), is_lost, "{before:?}, then {after:?}");
+    }
 }
 
 #[test]
