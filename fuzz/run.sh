@@ -38,7 +38,8 @@ echo "script root recipient=a /bin/b 'c d' @STATE" >"$seeds/script"
 echo '{"unit":{"name":"haproxy.service","verb":"start"}}' >"$seeds/root"
 # a request for a script,
 echo '{"argv":["/bin/notify","MASTER","100"],"input":false,"user":"root",
-"env":[["VIPD_GROUP","../a"],["VIPD_REASON","a (b; c)"],["VIPD_STATE_DIR","/"]]}' >"$seeds/scripts"
+"env":[["VIPD_GROUP","../a"],["VIPD_REASON","a (b; c)"],["VIPD_STATE_DIR","/"],
+["VIPD_TEXT","a /b"],["VIPD_INCIDENTS","a:b -c ../d"]]}' >"$seeds/scripts"
 # a notify script and a file of netplan,
 echo 'systemctl stop nginx && pidof nginx || . /further # end' >"$seeds/notify"
 printf 'eth0:\n  addresses: [@/24]\n  routes:\n  - via: @\n' >"$seeds/netplan"

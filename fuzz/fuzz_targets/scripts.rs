@@ -17,8 +17,12 @@ fuzz_target!(|bytes: &[u8]| {
         assert!(name.starts_with("VIPD_") || name.starts_with("CRM_alert_"));
         assert!(!name.ends_with("_DIR"));
         assert!(!value.contains(|c: char| c.is_control() || "$`;&|<>()*?'\"\\".contains(c)));
-        if name != "VIPD_REASON" && name != "CRM_alert_desc" {
-            assert!(!value.contains(['/', ' ']) && !value.starts_with(['.', '-']));
+
+        let is_word = |word: &str| !word.contains(['/', ' ']) && !word.starts_with(['.', '-']);
+        match name.as_str() {
+            "VIPD_REASON" | "VIPD_TEXT" | "CRM_alert_desc" => {}
+            "VIPD_INCIDENTS" => assert!(value.split(' ').all(is_word)),
+            _ => assert!(is_word(value)),
         }
     }
     let mut list = List::default();

@@ -21,7 +21,7 @@ pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:
 const RECIPIENT: &str = "CRM_alert_recipient";
 /// The variables that describe an event in a sentence, and those with a name, a number or a time.
 /// A prefix would not be enough: `VIPD_RUNTIME_DIR`, for example, redirects `vipctl`.
-const SENTENCES: [&str; 4] = ["VIPD_REASON", "VIPD_TEXT", "VIPD_INCIDENTS", "CRM_alert_desc"];
+const SENTENCES: [&str; 3] = ["VIPD_REASON", "VIPD_TEXT", "CRM_alert_desc"];
 const WORDS: [&str; 27] = [
     "VIPD_HOOK",
     "VIPD_CLUSTER",
@@ -129,6 +129,7 @@ pub fn variables(wanted: &[(String, String)], recipient: &str) -> Vec<(String, S
     for (name, value) in wanted {
         let value = match name.as_str() {
             RECIPIENT => recipient.to_owned(),
+            "VIPD_INCIDENTS" => value.split(' ').map(safe_word).collect::<Vec<_>>().join(" "),
             name if SENTENCES.contains(&name) => safe_sentence(value),
             name if WORDS.contains(&name) => safe_word(value),
             _ => continue,
@@ -183,6 +184,7 @@ mod tests {
             ("CRM_alert_node", "-o hap1", "ohap1"),
             ("VIPD_INCIDENT", "lb:web", "lb:web"),
             ("VIPD_INCIDENTS", "lb:web lb:dns", "lb:web lb:dns"),
+            ("VIPD_INCIDENTS", "lb:web -o ../../etc/web", "lb:web o etcweb"),
         ] {
             assert_eq!(variables(&[(name.to_owned(), value.to_owned())], "")[0].1, expected);
         }
