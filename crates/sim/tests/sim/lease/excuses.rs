@@ -83,8 +83,10 @@ impl Excuses {
     pub(crate) fn assert_within_caps(&self) {
         for (&(scene, excuse), &count) in &self.needed {
             let all = self.schedules[&scene];
-            // Chance adds one to a small sample, and one in a thousand to a large one.
-            let most = all * cap(scene, excuse) / 100 + 1 + all / 1000;
+            let share = all * cap(scene, excuse) / 100;
+
+            // Chance adds one, a standard deviation, and one in a thousand.
+            let most = share + 1 + share.isqrt() + all / 1000;
             assert!(
                 count <= most,
                 "{scene:?}: {excuse:?} in {count} of {all} schedules, but {most} are allowed"
