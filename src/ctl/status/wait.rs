@@ -124,7 +124,7 @@ pub(in crate::ctl) async fn wait(common: &Common, timeout: Duration) -> Result<u
         let (awaited, failure) = match Client::new(socket).status().await {
             Ok(status) => {
                 let confirmation = match &mut confirmation {
-                    Some(begun) => begun,
+                    Some(running) => running,
                     none => none.insert(Confirmation::new(&status, rest_of_reloads(&status).await)),
                 };
 
