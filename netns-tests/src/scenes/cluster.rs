@@ -80,14 +80,12 @@ pub fn wait_event(vipd: &Vipd, kind: &str, part: &str, within: Duration) -> Resu
     })
 }
 
-/// The names of the conditions of a daemon and its first group. The note `stalled` is left out: on a busy
-/// machine, it is true at any time.
+/// The names of the conditions of a daemon and its first group.
 pub fn conditions(vipd: &Vipd) -> Result<Vec<String>> {
     let status = vipd.status()?;
     let all = [&status["conditions"], &status["groups"][0]["conditions"]];
     let all = all.into_iter().filter_map(Value::as_array).flatten();
-    let names = all.filter_map(|c| c["name"].as_str());
-    Ok(names.filter(|name| *name != "stalled").map(str::to_owned).collect())
+    Ok(all.filter_map(|c| c["name"].as_str().map(str::to_owned)).collect())
 }
 
 /// Waits until a daemon reports the condition `name`.

@@ -284,9 +284,11 @@ fn a_holder_without_a_majority_stops_and_both_sides_report_why() -> Result {
 
     cluster.lab.heal()?;
     cluster.vipd(holder).wait_role(GROUP, "backup", 5 * SECOND)?;
-    // If the cut was short, a note names the lease that would have ridden it out.
+    // If the cut was short, a note names the lease that would have ridden it out. On a busy machine,
+    // another one may tell of a stall.
+    let is_note = |name: &String| name == "hiccup" || name == "stalled";
     wait_until("no other condition", 5 * SECOND, || {
-        Ok(conditions(cluster.vipd(holder))?.iter().all(|name| name == "hiccup"))
+        Ok(conditions(cluster.vipd(holder))?.iter().all(is_note))
     })?;
     assert_eq!(cluster.holders()?, [new]);
     assert_one_at_a_time(&monitor.report(from));
