@@ -1,7 +1,7 @@
 # vipd with Docker Compose, the same on every host. For Podman, use vipd.container. See containers.md.
 services:
   vipd:
-    image: localhost/vipd:0.8.0
+    image: localhost/vipd:0.9.0
     container_name: vipd
     restart: always
     network_mode: host

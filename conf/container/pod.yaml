@@ -10,7 +10,7 @@ spec:
   terminationGracePeriodSeconds: 45
   containers:
     - name: vipd
-      image: localhost/vipd:0.8.0
+      image: localhost/vipd:0.9.0
       imagePullPolicy: IfNotPresent
       # No limit of processor time: a throttled holder loses its lease.
       resources:

@@ -59,9 +59,9 @@ pub fn block(all: &[(String, String)], info: &str) -> String {
 }
 
 /// The commit of the last release, and its version. `scripts/old-package.sh` reads the commit here.
-pub const LAST_RELEASE: &str = "713fa517";
+pub const LAST_RELEASE: &str = "7bd338a8";
 /// See [`LAST_RELEASE`].
-pub const LAST_VERSION: &str = "0.7.0";
+pub const LAST_VERSION: &str = "0.8.0";
 
 /// Makes the Debian package in `out`, from the programs that were built for the test. The variable
 /// `VIPD_PACKAGE` names another one, to see whether a test fails with it.

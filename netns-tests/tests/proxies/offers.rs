@@ -3,9 +3,9 @@
 use std::io::{Read as _, Write as _};
 use std::time::{Duration, Instant};
 
-use netns_tests::{Result, guide, pause, wait_until};
+use netns_tests::{Result, pause, wait_until};
 
-use super::site::{Plan, SECOND, Site, TIMEOUT};
+use super::site::{SECOND, Site, TIMEOUT};
 use crate::common::{status_text, wait_status};
 
 /// Longer than vipd lets a holder be without servers.
@@ -443,29 +443,4 @@ fn a_backup_whose_check_keeps_failing_is_not_ready() -> Result {
 
     site.settle();
     Ok(())
-}
-
-#[test]
-fn in_an_upgrade_a_difference_counts_only_once_all_hosts_report_and_a_holder_is_still_replaced()
--> Result {
-    let old = guide::old_package(guide::LAST_RELEASE);
-    let site = Site::start(&Plan { package: Some(&old), ..Plan::pair("offers-mixed", HAPROXY) })?;
-    let (holder, backup) = site.settle();
-    let new = guide::package(site.lab.dir());
-
-    site.edit_haproxy(holder, "$a backend blog\\n server a 127.0.0.1:8000 check inter 500ms");
-    site.install(holder, &new);
-    pause(SPREAD);
-    site.settle();
-
-    for (from, to) in [(holder, backup), (backup, holder)] {
-        site.machines[from].sh("app stop 8000; app stop 8001");
-        site.wait_holder(to)?;
-        site.wait_served("shop")?;
-        site.machines[from].sh("app start 8000; app start 8001");
-        site.settle();
-    }
-
-    site.install(backup, &new);
-    wait_status(&site.machines[holder], "lacks the backend blog")
 }

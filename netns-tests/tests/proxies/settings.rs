@@ -132,7 +132,8 @@ fn an_upgrade_closes_the_files_and_cuts_no_client_of_a_pair_without_times() -> R
         machine.sh(ALLOW);
     }
     site.append("[[check]]\nrun = ['/bin/echo', '-a', 'PLANTEDargument']\nuser = 'root'");
-    site.machines[0].sh(&format!("cp {FILE} /etc/vipd/new.toml"));
+    site.machines[0]
+        .sh("cd /etc/vipd; cp vipd.toml new.toml; chmod 644 vipd.toml new.toml allowed");
     assert_eq!(leaks(&site.machines[0]).lines().count(), 3);
 
     site.settle();

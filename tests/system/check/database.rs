@@ -5,7 +5,6 @@ use std::path::Path;
 use std::process::Command;
 
 use nix::sys::signal::Signal;
-use vipd_data::status::NodeCheck;
 use vipd_formats::config::{Http, Postgresql, Probe, ServerRole};
 use vipd_linux::check::Prober;
 
@@ -305,7 +304,8 @@ fn a_role_check_tells_a_database_that_refuses_clients_from_one_that_is_only_sile
             required("postgresql = '127.0.0.1:5432'\nuser = 'postgres'\nrole = 'primary'");
         let limit = std::time::Duration::from_secs(1);
         let finds_refusal = async |prober: &mut Prober| {
-            prober.probe(limit).await.is_err_and(|why| why.to_string().contains(NodeCheck::REFUSAL))
+            let outcome = prober.probe(limit).await;
+            outcome.is_err_and(|why| why.to_string().contains("the database refuses clients"))
         };
 
         let peer = patroni(&dir, "");

@@ -95,10 +95,6 @@ pub struct NodeCheck {
 }
 
 impl NodeCheck {
-    /// A check of a database's role says this if it has proof. These words are part of the protocol,
-    /// because the last release looks for them in the text of a check without a result.
-    pub const REFUSAL: &str = "the database refuses clients";
-
     /// Whether it has yet to give its first result.
     pub fn is_awaited(&self) -> bool {
         self.verdict.is_none() && self.found.is_empty()

@@ -11,7 +11,6 @@ use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 use vipd_data::progress::{Clues, Sign};
-use vipd_data::status::NodeCheck;
 use vipd_formats::config::{Postgresql, ServerRole, TlsClient, Trust};
 use vipd_formats::wire::postgresql::{Message, Refusal, message};
 use zeroize::Zeroizing;
@@ -201,7 +200,7 @@ impl Kind for Server {
 /// The result of a check that has not learned the role of its database.
 pub(super) fn without_role(why: String, refuses_clients: bool) -> ProbeError {
     ProbeError::Unknown(if refuses_clients {
-        format!("{}: {why}", NodeCheck::REFUSAL)
+        format!("the database refuses clients: {why}")
     } else {
         why
     })

@@ -90,7 +90,7 @@ pub(super) fn add_those_of_peers(status: &mut Status) {
 
 /// Warns of each host that is heard, and runs a release with which this one does not work.
 pub(super) fn add_old_releases(status: &mut Status) {
-    const OLDEST: &str = "0.7.0";
+    const OLDEST: &str = "0.8.0";
     let numbers = |version: &str| -> Option<Vec<u32>> {
         version.split('.').map(|number| number.parse().ok()).collect()
     };
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn only_a_release_before_the_last_one_gets_a_warning() {
-        for (version, warnings) in [("0.6.0", 1), ("0.7.0", 0), ("0.10.0", 0), ("1.0.0-rc1", 0)] {
+        for (version, warnings) in [("0.7.0", 1), ("0.8.0", 0), ("0.10.0", 0), ("1.0.0-rc1", 0)] {
             let build = BuildStatus {
                 host: "hap2".into(),
                 version: version.into(),

@@ -50,7 +50,6 @@ pub(super) struct Incident {
     /// Earlier moves are no news.
     moves_from: Instant,
     /// The same for crashes of the holder's proxy.
-    #[serde(default)]
     crashes_from: Instant,
     /// What is wrong now, and since when.
     concerns: Vec<(Concern, Instant)>,
@@ -64,10 +63,8 @@ pub(super) struct Incident {
     /// The alarms within [`FLAP_WINDOW`], including those that were held back.
     alarms: Vec<(Trouble, Instant)>,
     /// Those of their troubles that have come too often.
-    #[serde(default)]
     repeated: Vec<Trouble>,
     /// The cause of the last alarm about such a trouble.
-    #[serde(default)]
     repeated_cause: String,
     /// When the next summary is due, while the group flaps.
     summary_at: Option<Instant>,
@@ -102,7 +99,6 @@ struct Open {
     /// The keys of the concerns that an alarm has covered.
     told: BTreeSet<String>,
     /// Those of them whose alarm was held back, so that nobody waits for their end.
-    #[serde(default)]
     held_back: BTreeSet<String>,
     repairs: Repairs,
     /// When an outage last ended. The alert for that also stands for what ends with it.

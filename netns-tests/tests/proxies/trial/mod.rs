@@ -39,7 +39,7 @@ use netns_tests::three_nodes::VIP;
 use netns_tests::{Result, Stamp, pause, side_by_side};
 
 use excuses::Excuse;
-use judge::{Breach, Kind, Record};
+use judge::{Breach, Record};
 use stage::{Daemon, Stage};
 use story::{Feature, Story};
 
@@ -66,11 +66,7 @@ fn try_story(story: &Story, packages: &[PathBuf]) -> Result<Outcome> {
         record.serves(first, &start) || (story.has(Feature::Quiet) && record.sessions > 0);
     assert!(has_worked, "{story:?}: the proxy never worked");
 
-    let mut breaches = record.breaches(story);
-    if !packages.is_empty() {
-        // Earlier releases say NOT SAFE of a backup that is only recovering.
-        breaches.retain(|breach| breach.kind != Kind::FalseAlarm);
-    }
+    let breaches = record.breaches(story);
     if std::env::var_os("VIPD_TRIAL_REPORT").is_some() {
         println!("{}", report(&stage, &record, &breaches));
     }

@@ -23,8 +23,6 @@ const MAX_COMPARED: usize = 1024;
 const MAX_SHARE: usize = 256;
 /// How many questions a round sends for all groups. The others wait for the next one.
 const MAX_QUESTIONS: usize = 64;
-/// Of how many groups a node of 0.7.0 compares the ports.
-const NARROW_GROUPS: usize = 8;
 
 /// What an entry with ports says about a group.
 #[derive(Clone, Copy, Debug)]
@@ -66,8 +64,8 @@ impl Subject {
 }
 
 /// The addresses at which these nodes are asked: one in each family of the `floating` ones.
-fn ways(network: &Network, nodes: &[u64], floating: &[IpAddr], is_narrow: bool) -> Vec<(u64, Way)> {
-    let has_ipv6 = !is_narrow && floating.iter().copied().any(layout::is_for_ipv6_clients);
+fn ways(network: &Network, nodes: &[u64], floating: &[IpAddr]) -> Vec<(u64, Way)> {
+    let has_ipv6 = floating.iter().copied().any(layout::is_for_ipv6_clients);
     let with_ipv6 = nodes.iter().filter(|node| has_ipv6 && network.shares_ipv6(**node));
     let mut all: Vec<_> = with_ipv6.map(|node| (*node, Way::Ipv6)).collect();
 
@@ -156,20 +154,17 @@ impl ClientProbe {
             .collect();
 
         // All nodes must ask the same, or one would be blamed for a port that it does not know to be compared.
-        let is_narrow = self.reports.has_narrow_node(now);
-        let most = if is_narrow { MAX_PORTS } else { MAX_SHARE };
-        let share = (MAX_COMPARED / self.groups.len().max(1)).clamp(MAX_PORTS, most);
+        let share = (MAX_COMPARED / self.groups.len().max(1)).clamp(MAX_PORTS, MAX_SHARE);
 
         // The groups take turns in asking first.
-        let mut groups: Vec<_> = self.groups.iter_mut().enumerate().collect();
+        let mut groups: Vec<_> = self.groups.iter_mut().collect();
         let first = self.rounds % groups.len().max(1);
         groups.rotate_left(first);
 
         let mut sent = BTreeSet::new();
-        for (place, (id, probe)) in groups {
+        for (id, probe) in groups {
             probe.comparison.expire(now, &all_nodes);
-            let network =
-                probe.network(&self.networks).filter(|_| !is_narrow || place < NARROW_GROUPS);
+            let network = probe.network(&self.networks);
             let (Some(group), Some((index, network))) = (host.groups().get(id), network) else {
                 probe.comparison.suspend();
                 continue;
@@ -183,7 +178,7 @@ impl ClientProbe {
             nodes.retain(|node| network.reaches(*node) == Some(true));
             let floating = layout::addresses(host, *id).filter(|(_, on)| *on == index);
             let floating: Vec<_> = floating.map(|(ip, _)| ip).collect();
-            let asked = ways(network, &nodes, &floating, is_narrow);
+            let asked = ways(network, &nodes, &floating);
 
             let expected = comparison::expected_port(host, group);
             let ports = probe.comparison.choose_ports(probe.lookout.port(), expected, share);
@@ -212,8 +207,7 @@ impl ClientProbe {
                 probe.comparison.keep_own_differences(now, me);
             } else {
                 // A further port that a proxy does not have is a difference between the offers.
-                let (service, has_offers) =
-                    (probe.lookout.port(), !is_narrow && keeps_its_ports(host, group));
+                let (service, has_offers) = (probe.lookout.port(), keeps_its_ports(host, group));
                 probe.comparison.compare(now, enough, |comparison, door| {
                     let is_absent =
                         has_offers && Some(door.port) != service && comparison.is_absent(me, door);

@@ -36,8 +36,8 @@ struct NodeReports {
     /// By the network, with the last time. Old ones stay: the kernel of a host without vipd still
     /// answers at its address.
     presences: BTreeMap<IpAddr, (Presence, Instant)>,
-    /// Likewise, its IPv6 address there.
-    ipv6: BTreeMap<IpAddr, (Option<IpAddr>, Instant)>,
+    /// By the network, its IPv6 address there.
+    ipv6: BTreeMap<IpAddr, Option<IpAddr>>,
     /// Since when it is heard without a break, and when it was heard last.
     heard: Option<(Instant, Instant)>,
 }
@@ -110,7 +110,7 @@ impl Reports {
                 false
             }
             ProbeReport::Ipv6 { network, own } => {
-                insert(ipv6, network, (own, now));
+                insert(ipv6, network, own);
                 false
             }
         }
@@ -118,15 +118,7 @@ impl Reports {
 
     /// The IPv6 address that a node has reported last for a network.
     pub(super) fn ipv6(&self, node: &str, network: IpAddr) -> Option<IpAddr> {
-        self.0.get(node)?.ipv6.get(&network)?.0
-    }
-
-    /// Whether a node compares only the first ports of the first groups, at one address of each host.
-    pub(super) fn has_narrow_node(&self, now: Instant) -> bool {
-        self.0.values().any(|reports| {
-            reports.presences.values().any(|(_, at)| now <= *at + LIFETIME)
-                && reports.ipv6.values().all(|(_, at)| now > *at + 2 * LIFETIME)
-        })
+        *self.0.get(node)?.ipv6.get(&network)?
     }
 
     /// The current sightings of a group with this holder.

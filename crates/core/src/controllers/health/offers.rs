@@ -65,13 +65,6 @@ impl PeerHealth {
         offers.is_some_and(|offers| offers.is_announced(now) && offers.offers(now).is_none())
     }
 
-    /// Whether a node that runs sends no offers.
-    fn is_any_node_mute(&self, host: &Host, now: Instant) -> bool {
-        present(host, now)
-            .filter_map(|node| self.nodes.get(node.index()))
-            .any(|node| node.has_reported_lately(now) && !node.offers.is_announced(now))
-    }
-
     pub(crate) fn findings(&self, group: GroupId) -> Option<&Findings> {
         self.findings.get(&group)
     }
@@ -103,7 +96,6 @@ impl PeerHealth {
         let rules = Rules {
             exempt: group.config.not_compared.clone(),
             nodes: host.config().nodes.iter().map(|node| node.name.clone()).collect(),
-            is_any_node_mute: self.is_any_node_mute(host, now),
         };
         Some(Scene { holder, backups: offers, rules })
     }

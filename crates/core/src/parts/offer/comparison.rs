@@ -7,15 +7,13 @@ use vipd_formats::wire::offer::{Backend, Backends, ServerState};
 
 use super::{Haproxy, Offer};
 
-/// What the file and the other hosts say about the comparison.
+/// What the file says about the comparison.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rules {
     /// The group's `not-compared`.
     pub(crate) exempt: Vec<String>,
     /// The names of all nodes.
     pub(crate) nodes: Vec<String>,
-    /// A node sends no offers, so it would seem the better for what it does not say.
-    pub(crate) is_any_node_mute: bool,
 }
 
 impl Rules {
@@ -89,10 +87,6 @@ pub(crate) fn compare(holder: &Offer, backup: &Offer, rules: &Rules) -> Comparis
         if let Some(tables) = of_holder.backends.as_deref().zip(of_backup.backends.as_deref()) {
             found.add_backends(tables, of_holder.only_warns, rules);
         }
-    }
-
-    if rules.is_any_node_mute {
-        (found.absent, found.surplus) = Default::default();
     }
     found
 }

@@ -254,11 +254,7 @@ fn names_of_one_host_and_exempt_ones_do_not_count() {
     holder.ports =
         ["192.0.2.1:8404", "192.0.2.1:80", "[2001:db8::1]:80"].map(|a| a.parse().unwrap()).into();
     let backup = Host { ports: ["192.0.2.1:80".parse().unwrap()].into(), ..Host::default() };
-    let mut rules = Rules {
-        exempt: vec!["test".into(), "8404".into()],
-        nodes: vec!["lb1".into()],
-        is_any_node_mute: false,
-    };
+    let rules = Rules { exempt: vec!["test".into(), "8404".into()], nodes: vec!["lb1".into()] };
 
     let Missing { ports, sites, backends } =
         compare(&holder.offer(), &backup.offer(), &rules).absent;
@@ -267,7 +263,4 @@ fn names_of_one_host_and_exempt_ones_do_not_count() {
         ("[2001:db8::1]:80".into(), "lb1shop shop".into())
     );
     assert!(backends.is_empty());
-
-    rules.is_any_node_mute = true;
-    assert_eq!(readiness(&compare(&holder.offer(), &backup.offer(), &rules)), 2);
 }

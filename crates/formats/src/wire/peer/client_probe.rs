@@ -29,7 +29,7 @@ pub enum ProbeReport {
     Presence(Presence),
     /// About one address of a group.
     Closed(ClosedAddress),
-    /// It comes with each [`Presence`] of a node that compares all ports, in both address families.
+    /// It comes with each [`Presence`].
     Ipv6 {
         /// As in the presence.
         network: IpAddr,
