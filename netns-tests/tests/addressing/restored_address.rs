@@ -34,7 +34,7 @@ fn delete(host: &Host, vipd: &Vipd, watch: &Watch) -> Result<Duration> {
 }
 
 #[test]
-fn a_deleted_address_is_back_within_50_ms() -> Result {
+fn a_deleted_address_is_back_each_time() -> Result {
     let lab = Lab::new("deleted")?;
     let host = lab.host("hap1", &["192.168.34.132/24"])?;
     let watch = Watch::new();

@@ -107,7 +107,7 @@ fn address_leaves_hung_proxy(
 
 /// Two failures in a row, the second soon after the first.
 #[test]
-fn the_address_leaves_a_hung_proxy_within_two_intervals_by_default() -> Result {
+fn the_address_leaves_a_hung_proxy_with_the_default_times() -> Result {
     let reasons = ["check haproxy fails", "does not answer within 300ms"];
     let took = address_leaves_hung_proxy("hung-default", admin_socket_by_default, reasons)?;
     assert_fast!(took < 2 * INTERVAL + SLACK, "{took:?}");

@@ -304,34 +304,35 @@ fn two_hosts_hold_the_address_when_keepalived_is_killed_hangs_or_is_cut_off() ->
     assert_two_holders(&cluster, "killed")
 }
 
-/// The kernel reports the death of a proxy, so vipd does not wait for the next check, two seconds
-/// later.
+/// The kernel reports the death of a proxy. The next check would come only after the end of this test.
 #[test]
 fn a_killed_proxy_is_noticed_before_the_next_check() -> Result {
     let mut balancers = LoadBalancers::new("killed", Kind::Lease, DatabaseSetup::Direct)?;
     let process = |host: &Host| {
         let file = host.dir().join("haproxy.pid");
         format!(
-            "[[check]]\nname = \"process\"\nprocess = \"{}\"\ninterval = \"2s\"\nfall = 1\nrise = 1\n",
+            "[[check]]\nname = \"process\"\nprocess = \"{}\"\ninterval = \"1h\"\nfall = 1\nrise = 1\n",
             file.display()
         )
     };
     let mut holder = balancers.start(process)?;
+
     let mut noticed = Vec::new();
-    for _ in 0..3 {
+    for healthy_backups in [2, 1, 0] {
         let at = Stamp::now();
         balancers.proxy(holder).kill_tree()?;
-        let (new, took) = balancers.wait_moved(holder, at, 5 * SECOND)?;
+        balancers.wait_verdict(holder, false)?;
         noticed.push(event_time(&mut balancers.cluster, holder, "check-failed")?.since(at));
-        println!("noticed {:.1?}, moved {took:.1?} after the kill", noticed.last());
         assert_contains(
             &balancers.explain(holder)?,
             &["check process fails", "haproxy.pid is gone"],
         );
-        balancers.start_proxy(holder)?;
-        balancers.wait_verdict(holder, true)?;
-        holder = new;
+
+        if healthy_backups > 0 {
+            (holder, _) = balancers.wait_moved(holder, at, 5 * SECOND)?;
+        }
     }
+
     noticed.sort_unstable();
     // A busy machine may be late now and then.
     assert_fast!(noticed[1] < 20 * MS, "{noticed:?}");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use netns_tests::three_nodes::{ECHO, GROUP, Kind, ThreeNodes, VIP};
+use netns_tests::three_nodes::{ECHO, GROUP, Kind, PATIENT_LEASE, ThreeNodes, VIP};
 use netns_tests::{Probe, Result, Stamp, assert_fast};
 use serde_json::Value;
 
@@ -10,8 +10,9 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn a_drill_measures_the_outage_that_a_client_notices() -> Result {
-    let mut cluster = ThreeNodes::started("drill", Kind::Lease)?;
-    let first = cluster.wait_holder(10 * SECOND)?;
+    let mut cluster = ThreeNodes::new("drill", Kind::Lease)?.with_lease(Some(PATIENT_LEASE));
+    cluster.start_all(&cluster.config())?;
+    let first = cluster.wait_ready()?;
     let other = (first + 1) % 3;
     let here = cluster.vipd(first).ctl(&["drill", GROUP, "--yes"])?;
     assert_eq!(here.status.code(), Some(1), "the holder cannot see its own gap: {here:?}");
@@ -34,8 +35,8 @@ fn a_drill_measures_the_outage_that_a_client_notices() -> Result {
         "{gap:?} and {client_outage:?}"
     );
     // The votes for a silent host must expire.
-    assert!(client_outage > Duration::from_millis(120), "{client_outage:?}");
-    assert!(gap > Duration::from_millis(60), "{gap:?}");
+    assert!(client_outage > PATIENT_LEASE / 2, "{client_outage:?}");
+    assert!(gap.abs_diff(client_outage) < client_outage / 3, "{gap:?} and {client_outage:?}");
 
     // The host that was silent takes part again.
     cluster.ctl(other, &["move", GROUP, &names[first]])?;

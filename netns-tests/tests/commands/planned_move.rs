@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use netns_tests::stats::Summary;
-use netns_tests::three_nodes::{DEFAULT_LEASE, ECHO, GROUP, Kind, ThreeNodes, VIP};
+use netns_tests::three_nodes::{DEFAULT_LEASE, ECHO, GROUP, Kind, PATIENT_LEASE, ThreeNodes, VIP};
 use netns_tests::{Probe, Result, Stamp, assert_fast, pause};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -15,8 +15,10 @@ fn reported_outage(printed: &str) -> Option<f64> {
 }
 
 #[test]
-fn a_move_takes_milliseconds_and_reports_how_many() -> Result {
-    let mut cluster = ThreeNodes::started("handover", Kind::Lease)?;
+fn a_move_waits_for_no_lease_and_reports_its_outage() -> Result {
+    let mut cluster = ThreeNodes::new("handover", Kind::Lease)?.with_lease(Some(PATIENT_LEASE));
+    cluster.start_all(&cluster.config())?;
+    cluster.wait_ready()?;
 
     let refused = cluster.vipd(0).ctl(&["move", GROUP, "hap9"])?;
     assert_eq!(refused.status.code(), Some(1), "{refused:?}");
@@ -51,6 +53,7 @@ fn a_move_takes_milliseconds_and_reports_how_many() -> Result {
     assert_eq!(printed.len(), MOVES, "each move reports its outage");
     // Without a released vote, it would take a whole lease.
     let median = Summary::of(&seen).unwrap().median;
+    assert!(median < PATIENT_LEASE.as_secs_f64() * 1000.0 / 2.0, "{seen:?}");
     assert_fast!(median < DEFAULT_LEASE.as_secs_f64() * 1000.0 / 2.0, "{seen:?}");
 
     let holder = cluster.wait_holder(SECOND)?;

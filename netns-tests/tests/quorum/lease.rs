@@ -130,7 +130,7 @@ fn a_holder_without_power_is_replaced_and_returns_as_backup() -> Result {
 
 /// The simulator holds the exact time. This shows that the real daemon adds little to it.
 #[test]
-fn the_default_lease_replaces_a_dead_holder_in_a_quarter_of_a_second() -> Result {
+fn the_default_lease_replaces_each_dead_holder() -> Result {
     let (mut cluster, mut holder, monitor) = started_with("failover", None)?;
     let mut outages = Vec::new();
     for _ in 0..5 {
@@ -188,7 +188,7 @@ fn a_killed_vipd_that_is_started_within_its_lease_interrupts_nothing() -> Result
 }
 
 #[test]
-fn a_killed_vipd_can_keep_the_address_with_the_default_lease() -> Result {
+fn kills_and_starts_with_the_default_lease_never_make_two_hosts_serve() -> Result {
     let (mut cluster, mut holder, monitor) = started_with("restart-usual", None)?;
     let from = Stamp::now();
     let mut kept = 0;

@@ -124,7 +124,7 @@ fn take_over(label: &str, group: Group, addresses: &[IpAddr], source: &str) -> R
 }
 
 #[test]
-fn five_thousand_addresses_move_and_no_advert_is_late() -> Result {
+fn five_thousand_addresses_move_and_are_announced() -> Result {
     let addresses: Vec<IpAddr> =
         (0..5000_u32).map(|n| IpAddr::from((0x0a22_0000 + 256 + n).to_be_bytes())).collect();
     let listed: Vec<String> = addresses.iter().map(|ip| format!("{ip}/32")).collect();
@@ -139,7 +139,7 @@ fn five_thousand_addresses_move_and_no_advert_is_late() -> Result {
 }
 
 #[test]
-fn three_hundred_ipv6_addresses_move_and_no_advert_is_late() -> Result {
+fn three_hundred_ipv6_addresses_move_and_are_announced() -> Result {
     let addresses: Vec<IpAddr> =
         (0..300).map(|n| format!("fd00:34:0:1::{n:x}").parse().expect("an address")).collect();
     let listed: Vec<String> = addresses.iter().map(|ip| format!("{ip}/128")).collect();

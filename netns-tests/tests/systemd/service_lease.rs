@@ -214,7 +214,7 @@ fn a_stop_moves_the_address_and_resets_open_connections() -> Result {
 }
 
 #[test]
-fn after_a_crash_the_address_is_served_again_within_a_second() -> Result {
+fn after_a_crash_the_address_is_served_again() -> Result {
     let cluster = ServiceCluster::start("crash", None)?;
     let before = cluster.holder().name().to_owned();
     let from = cluster.mark();

@@ -214,16 +214,16 @@ fn clients_follow_the_winner(label: &str, winner: Kind, loser: Kind) -> Result {
 }
 
 #[test]
-fn clients_reach_vipd_at_once_when_another_vipd_yields() -> Result {
+fn clients_follow_vipd_when_another_vipd_yields() -> Result {
     clients_follow_the_winner("heal-vv", Kind::Vipd, Kind::Vipd)
 }
 
 #[test]
-fn clients_reach_vipd_at_once_when_keepalived_yields() -> Result {
+fn clients_follow_vipd_when_keepalived_yields() -> Result {
     clients_follow_the_winner("heal-vk", Kind::Vipd, Kind::Keepalived)
 }
 
 #[test]
-fn clients_reach_keepalived_at_once_when_vipd_yields() -> Result {
+fn clients_follow_keepalived_when_vipd_yields() -> Result {
     clients_follow_the_winner("heal-kv", Kind::Keepalived, Kind::Vipd)
 }

@@ -192,7 +192,7 @@ fn assert_advert(sent: &Sent, version: &str, v4: &str, v6: &str) {
 const SCHEDULE_MS: [u64; 6] = [0, 10, 50, 250, 1100, 3000];
 
 #[test]
-fn every_packet_from_start_to_stop_is_valid_and_on_time() -> Result {
+fn every_packet_from_start_to_stop_is_valid() -> Result {
     let scene = Scene::new("wire-life")?;
     let addresses = [VIP_NET, "192.168.34.86/24", VIP6_NET, "fd00:34::86/64"];
     let file = Scene::file(&addresses, "checksum = \"rfc9568\"\n");
