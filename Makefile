@@ -15,6 +15,8 @@ ACCEPTANCE ?=
 FUZZ_TIME ?= 60
 # Words in the names of the tests for `make test-netns`; those of .ci/run if empty.
 TESTS ?=
+# The commit with which `make test-changed` compares; if empty, the branch's upstream or the last release.
+SINCE ?=
 # Options of `make demo`: --fast, --safety vrrp.
 DEMO ?=
 # Duration and seed of `make storm-lab`; without a seed, the faults are new each time.
@@ -56,7 +58,7 @@ guide = $(CURDIR)/target/doc/vipd_core/index.html
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help deps root cargo build release venv portable demo lab stack acceptance test test-unit test-more test-search test-system test-netns test-slow test-all stories trial storm-lab sim sim-serving model storm pictures bench bench-limits bench-bgp fuzz rustdoc doc lint deny notices install deb rpm rpmbuild tar arm64 image clean
+.PHONY: help deps root cargo build release venv portable demo lab stack acceptance test test-unit test-simulator test-more test-search test-system test-netns test-slow test-changed test-all stories trial storm-lab sim sim-serving model storm pictures bench bench-limits bench-bgp fuzz rustdoc doc lint deny notices install deb rpm rpmbuild tar arm64 image clean
 
 help: ## print this list
 	@sed -n 's/^\([a-z0-9-]*\):.*## /  make \1	/p' $(firstword $(MAKEFILE_LIST)) | expand -t 20
@@ -112,8 +114,11 @@ test: cargo ## run the tests that need only Rust, and as root the main tests of 
 test-unit: cargo ## run only the tests that need only Rust
 	@$(TEST) unit
 
-test-more: root cargo deps ## run what .ci/run adds to `make test`: the whole simulator, the model, test-system and test-netns (root)
-	@$(TEST) simulator model privileged system lab_rest
+test-simulator: cargo ## run the scenes of the simulator that `make test` leaves out, and the model of the lease
+	@$(TEST) simulator model
+
+test-more: root cargo deps ## run test-system, and the lab tests that .ci/run adds to `make test` (root)
+	@$(TEST) privileged system lab_rest
 
 test-search: cargo ## run the simulator with all its usual seeds, and the model of the lease
 	@$(TEST) search model
@@ -128,6 +133,10 @@ test-netns: root cargo deps ## test whole clusters in network namespaces; TESTS=
 test-slow: root cargo ## run the lab tests that .ci/run leaves out, all seeds of the simulator, a short storm, and the fuzzers (root)
 	@scripts/deps.sh $(SLOW_PACKAGES)
 	@$(TEST) lab_slow search storm fuzz
+
+test-changed: root cargo ## run the slow lab tests that your changes touch; SINCE=... is the commit before them (root)
+	@scripts/deps.sh $(SLOW_PACKAGES)
+	@SINCE="$(SINCE)" $(TEST) lab_changed
 
 test-all: root cargo ## run every test, which takes hours; continues an interrupted run on the same commit (root)
 	@scripts/deps.sh $(SLOW_PACKAGES)

@@ -7,16 +7,11 @@
 # its processor time, and the logs of those that failed.
 #
 #     scripts/netns.sh SUITE [WORD...]
-#     scripts/netns.sh --list
+#     scripts/netns.sh --list [SUITE]
 #
-#     quick    the tests in netns-tests/suites/quick.txt
-#     rest     those that netns-tests/suites/gate.txt adds
-#     usual    both, which are the tests of .ci/run
-#     slow     all others
-#     all      every test
-#     timed    those in netns-tests/suites/timed.txt, one by one, with their limits on speed
+#     SUITE    one of those in scripts/suites.sh; `timed` runs one by one, with its limits on speed
 #     WORD     only the tests whose "folder::file::name" contains one of the words
-#     --list   print the name of every test, and run none
+#     --list   print the names of the suite, or else of `all`, and run no test
 #
 # The tests that are named in the file VIPD_PASSED are left out.
 set -u
@@ -58,7 +53,7 @@ if [ "${1:-}" = --one ]; then
     if (cd netns-tests && VIPD_LAB_LOGS=1 exec setpriv --pdeathsig TERM setsid --wait \
         unshare --mount --propagation private \
         sh -c 'mkdir -p /run/netns && mount -t tmpfs netns /run/netns && exec "$@"' sh \
-        timeout -k 10 "$4" "$3" --exact "$5" --nocapture) >"$2/$5.log" 2>&1; then
+        timeout -k 10 "$4" "$3" --exact "$5" --include-ignored --nocapture) >"$2/$5.log" 2>&1; then
         result=ok
         rm "$2/$5.log"
     else
@@ -74,7 +69,7 @@ if [ "${1:-}" = --one ]; then
     exit 0
 fi
 
-suite=${1:?usage: scripts/netns.sh quick|rest|usual|slow|all|timed [WORD...]}
+suite=${1:?usage: scripts/netns.sh SUITE [WORD...]}
 shift
 
 mkdir -p target/test-logs || exit 1
@@ -95,29 +90,25 @@ trap 'exit 130' INT TERM HUP
 
 # With a test of the package vipd, cargo builds its programs, too. Emulated machines run `system`.
 build="--test system"
-[ "$suite" != quick ] || build="--test parts --config scripts/unoptimised.toml"
+[ "$suite" != quick ] || [ -n "${VIPD_ONE_BUILD:-}" ] || build="--test parts --config scripts/unoptimised.toml"
 # shellcheck disable=SC2086 # a list of options
 "$CARGO" test --locked --workspace $build --test netns --no-run \
     --message-format json-render-diagnostics >"$dir/build" || exit 1
 program=$(sed -n 's/.*"executable":"\([^"]*\/netns-[0-9a-f]*\)".*/\1/p' "$dir/build")
 
-"$program" --list --format terse | sed -n 's/: test$//p' | grep -vF "$HELPER" >"$dir/all" || exit 1
+"$program" --list --format terse | sed -n 's/: test$//p' | grep -vF "$HELPER" >"$dir/names" || exit 1
 if [ "$suite" = --list ]; then
-    cat "$dir/all"
+    scripts/suites.sh "${1:-all}" <"$dir/names"
     exit
 fi
 
-# A test that was renamed must not drop out of its list unnoticed.
-for list in quick gate timed alone first; do
-    grep '^[a-z]' "netns-tests/suites/$list.txt" | while read -r beginning; do
-        grep "^$beginning" "$dir/all" && continue
-        echo "netns-tests/suites/$list.txt: no test name begins with $beginning" >&2
-        exit 1
-    done >"$dir/$list" || exit 1
+for list in "$suite" alone first; do
+    scripts/suites.sh "$list" <"$dir/names" >"$dir/$list" || exit 1
 done
-sort -u "$dir/quick" "$dir/gate" >"$dir/usual"
-grep -vxFf "$dir/quick" "$dir/usual" >"$dir/rest"
-grep -vxFf "$dir/usual" "$dir/all" >"$dir/slow"
+if [ "$suite" = changed ] && [ ! -s "$dir/changed" ]; then
+    echo "The changes touch no slow test."
+    exit
+fi
 
 printf '%s\n' "${@:-::}" | grep -Ff - "$dir/$suite" >"$dir/chosen" || {
     echo "no test in the suite \"$suite\" has a name with: $*" >&2
@@ -126,24 +117,42 @@ printf '%s\n' "${@:-::}" | grep -Ff - "$dir/$suite" >"$dir/chosen" || {
 grep -vxFf "${VIPD_PASSED:-/dev/null}" "$dir/chosen" >"$dir/tests"
 
 case $suite in
-slow | all) JOBS=${JOBS:-6} seconds=1800 ;;
+slow | changed | all) JOBS=${JOBS:-6} seconds=1800 ;;
 timed) JOBS=1 seconds=400 && export VIPD_TIMED=1 ;;
-*) JOBS=${JOBS:-12} seconds=400 ;;
+*) JOBS=${JOBS:-16} seconds=400 ;;
 esac
 
-# Hosts with systemd share a root file system. To make it takes a minute or two, once.
-if [ "$suite" != quick ]; then
-    "$program" --exact harness::lab::helper_makes_the_root_file_system_of_hosts --ignored >"$dir/root" 2>&1 || {
-        cat "$dir/root" >&2
-        exit 1
+runs() { # PATTERN
+    grep -qE "^($1)" "$dir/tests"
+}
+
+# What the tests share is made first. They would wait for it, and then all boot their hosts at once.
+prepare() {
+    roots=harness::lab::helper_makes_the_root
+    ! runs proxies::trial:: || roots=::helper_makes_the_root
+    "$program" --ignored $roots >"$dir/roots" 2>&1 || {
+        cat "$dir/roots" >&2
+        return 1
     }
 
-    # Otherwise each of those hosts would pack the programs again.
+    if runs 'install::upgrade::|proxies::trial::mixed::|proxies::settings::an_upgrade'; then
+        scripts/old-package.sh >/dev/null || return
+    fi
+
     if [ -z "${VIPD_PACKAGE:-}" ]; then
         built=${VIPD_BIN:-${program%/deps/*}}
-        VIPD_PACKAGE=$(DPKG_DEB_COMPRESSOR_TYPE=none scripts/package.sh deb "$built" "$dir/package") || exit 1
+        VIPD_PACKAGE=$(DPKG_DEB_COMPRESSOR_TYPE=none scripts/package.sh deb "$built" "$dir/package") || return
         export VIPD_PACKAGE
     fi
+
+    # If one of these builds fails, the tests that need it repeat it, and report that.
+    ! runs install::distributions:: || scripts/portable.sh dev || true
+    ! runs install::arm64:: || scripts/arm64.sh target >/dev/null || true
+}
+if [ "$suite" != quick ]; then
+    began=$(date +%s)
+    prepare || exit 1
+    echo "The root file systems and the packages took $(($(date +%s) - began)) s."
 fi
 
 run() { # JOBS <TESTS

@@ -1,11 +1,22 @@
 #!/bin/sh
 # Makes the Debian package of an earlier release from the git history, and prints its path:
-# old-package.sh [COMMIT], by default the last release.
+# old-package.sh [COMMIT], by default the last release. `--commit` only prints the commit of that one.
 # The first run takes minutes; the result is kept in target/releases/COMMIT.
 set -eu
 cd "$(dirname "$0")/.."
 
-commit=${1:-$(sed -n 's/^pub const LAST_RELEASE: .*"\(.*\)";$/\1/p' netns-tests/src/support/guide.rs)}
+last=$(sed -n 's/^pub const LAST_RELEASE: .*"\(.*\)";$/\1/p' netns-tests/src/support/guide.rs)
+[ "${1:-}" != --commit ] || exec echo "$last"
+
+# Gives a new build the libraries that this checkout has built. Cargo takes those that still fit.
+copy_libraries() { # DIRECTORY
+    [ -d target/debug/deps ] || return 0
+    mkdir -p "$1/debug"
+    (cd target/debug && tar -c --format=posix --exclude='*vipd*' --exclude='*netns*' .fingerprint build deps/lib* deps/*.d) |
+        tar -C "$1/debug" -x
+}
+
+commit=${1:-$last}
 kept=$PWD/target/releases/$commit
 if [ ! -e "$kept/vipd.deb" ]; then
     # Whoever builds a checkout trusts it already, also root in the checkout of a user.
@@ -23,9 +34,15 @@ if [ ! -e "$kept/vipd.deb" ]; then
     tar -C "$work" -xf "$work/source.tar"
     if [ ! -x "$kept/vipd" ] || [ ! -x "$kept/vipctl" ]; then
         echo "Building the release $commit, which takes some minutes" >&2
+        copy_libraries "$work/target"
+        # With an example, the libraries get the features that they have in tests.
         # shellcheck disable=SC2086 # cargo may have options
         (cd "$work" && CARGO_TARGET_DIR=$work/target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 \
-            ${CARGO:-cargo} build --locked --config scripts/unoptimised.toml --package vipd --bins >&2)
+            ${CARGO:-cargo} build --locked --config scripts/unoptimised.toml --workspace \
+            --bin vipd --bin vipctl --example demo >&2) || {
+            echo "The release $commit could not be built, so no upgrade can be tested. The errors are above." >&2
+            exit 1
+        }
         mv "$work/target/debug/vipd" "$work/target/debug/vipctl" "$kept"
     fi
     # The release packs itself, with its own units and scripts. Compression would only take time.

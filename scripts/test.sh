@@ -15,23 +15,32 @@ SCENES=(cluster:: drain::automatic:: lease::storm::a_holder lease::storm::an_unr
 # again. So the smallest one goes with the simulator and the model.
 SAME_BUILD=(--test alloc)
 
+# For tests that run for less time than it would take to optimise the core. .ci/run does that anyway.
+QUICK_BUILD=(--config scripts/unoptimised.toml)
+[ -z "${VIPD_ONE_BUILD:-}" ] || QUICK_BUILD=()
+UNIT=(--lib --bin bench --test parts --test alloc)
+
 # Always the whole workspace: a single package has other features, and would be built again.
 cargo_test() {
     "$CARGO" test --locked --workspace --no-fail-fast "$@"
 }
 
-# For tests that run for less time than it would take to optimise the core.
-unoptimised_test() {
-    cargo_test --config scripts/unoptimised.toml "$@"
+quick_test() {
+    cargo_test "${QUICK_BUILD[@]}" "$@"
+}
+
+# All that .ci/run needs.
+part_build() {
+    cargo_test "${UNIT[@]}" --test sim --test model --test system --test netns --no-run
 }
 
 part_unit() {
-    local targets=(--lib --bin bench --test parts --test alloc) status=0
+    local status=0
     # One build keeps more processors busy than two.
-    unoptimised_test "${targets[@]}" --test sim --no-run || return
+    quick_test "${UNIT[@]}" --test sim --no-run || return
 
-    unoptimised_test "${targets[@]}" -- --quiet || status=1
-    unoptimised_test "${SAME_BUILD[@]}" --test sim -- --quiet "${SCENES[@]}" || status=1
+    quick_test "${UNIT[@]}" -- --quiet || status=1
+    quick_test "${SAME_BUILD[@]}" --test sim -- --quiet "${SCENES[@]}" || status=1
     return $status
 }
 
@@ -48,9 +57,7 @@ part_quick() {
 }
 
 part_simulator() {
-    # While the core is optimised, another processor can build what the next parts need.
-    cargo_test --test sim --test model --test system --test netns --no-run || return
-    cargo_test "${SAME_BUILD[@]}" --test sim -- --quiet
+    cargo_test "${SAME_BUILD[@]}" --test sim -- --quiet "${SCENES[@]/#/--skip=}"
 }
 
 part_search() {
@@ -63,7 +70,7 @@ part_model() {
 
 # Outside of tests/system, a test that needs root or an installed program, or that takes a minute, has #[ignore].
 part_privileged() {
-    unoptimised_test --lib --test parts -- --ignored "${TIMED[@]/#/--skip=}"
+    quick_test --lib --test parts -- --ignored "${TIMED[@]/#/--skip=}"
 }
 
 part_system() {
@@ -72,7 +79,6 @@ part_system() {
 
 part_lab() {
     if [ -z "${TESTS:-}" ]; then
-        scripts/old-package.sh >/dev/null
         scripts/netns.sh usual
         return
     fi
@@ -82,17 +88,14 @@ part_lab() {
 }
 
 part_lab_rest() {
-    scripts/old-package.sh >/dev/null
     scripts/netns.sh rest
 }
 
-part_lab_slow() {
-    # The tests would build these beside each other, and run out of time. If a build fails here, the
-    # tests that need it repeat it, and report that.
-    scripts/old-package.sh >/dev/null
-    scripts/portable.sh dev
-    scripts/arm64.sh target >/dev/null
+part_lab_changed() {
+    scripts/netns.sh changed
+}
 
+part_lab_slow() {
     scripts/netns.sh slow
 }
 

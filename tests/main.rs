@@ -24,5 +24,6 @@ mod recipes;
 mod reload;
 mod rfc9568;
 mod stored;
+mod suites;
 mod vipctl;
 mod wire;

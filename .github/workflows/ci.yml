@@ -29,7 +29,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [lint, deny, test-unit]
+        target: [lint, deny, test-unit, test-simulator]
     steps:
       - uses: actions/checkout@v4
         with:

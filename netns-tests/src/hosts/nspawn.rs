@@ -7,7 +7,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -59,6 +59,19 @@ const CGROUP: &str = "vipd-lab";
 const BOOT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a command in a host may take. `pcs cluster setup` needs over a minute on a busy machine.
 const COMMAND_SECONDS: &str = "180";
+
+/// These generators of systemd find nothing to do in a container. They would run at each boot and reload.
+const IDLE_GENERATORS: [&str; 9] = [
+    "cryptsetup",
+    "debug",
+    "gpt-auto",
+    "hibernate-resume",
+    "integritysetup",
+    "rc-local",
+    "run",
+    "system-update",
+    "veritysetup",
+];
 
 /// The files under `systemd/` that a service needs to manage a proxy unit.
 pub const SERVICE: [&str; 18] = [
@@ -621,9 +634,15 @@ fn label(dir: &Path) -> String {
 }
 
 fn overlay(rootfs: &Rootfs, dir: &Path, name: &str) -> Result<(), Error> {
-    for part in ["upper/etc", "work", "root"] {
+    let generators = "upper/etc/systemd/system-generators";
+    for part in [generators, "work", "root"] {
         io(format!("create {}", dir.display()), fs::create_dir_all(dir.join(part)))?;
     }
+    for name in IDLE_GENERATORS {
+        let mask = dir.join(generators).join(format!("systemd-{name}-generator"));
+        io("mask a generator", symlink("/dev/null", mask))?;
+    }
+
     // Without a machine ID, systemd would take this for a first boot and enable every unit.
     let mut random = [0; 16];
     io(

@@ -191,7 +191,7 @@ fn boot(host: &Host, release: &Release, file: &str) -> Machine {
 
 fn install(machine: &Machine, release: &Release) {
     machine.copy_in(&release.package, "/root/vipd.deb", 0o644).unwrap();
-    machine.sh("apt-get install --yes --allow-downgrades --no-install-recommends /root/vipd.deb");
+    machine.sh("dpkg -i /root/vipd.deb");
     let version = machine.sh("dpkg-query --show --showformat '${Version}' vipd");
     assert_eq!(version, release.version);
     let orphans =

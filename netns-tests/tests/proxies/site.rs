@@ -23,6 +23,16 @@ const FINISH: &str =
 pub(super) const NGINX: &str = "echo 'pid /run/nginx.pid; events {} http { keepalive_timeout 10m; \
     server { listen 80; return 204; } }' >/etc/nginx/nginx.conf; systemctl enable --now nginx";
 
+fn usual_root() -> Rootfs {
+    Rootfs::ensure_with("proxies-2", PACKAGES, FINISH).expect("a root file system")
+}
+
+#[test]
+#[ignore = "scripts/netns.sh runs it first: the others need its result"]
+fn helper_makes_the_root_file_system_of_sites() {
+    usual_root();
+}
+
 /// How a site is set up.
 pub(super) struct Plan<'a> {
     pub(super) label: &'a str,
@@ -131,9 +141,7 @@ impl Site {
         let host = self.lab.host(&format!("hap{n}"), &[&format!("192.168.34.{}/24", 131 + n)])?;
         self.watch.follow(&host)?;
 
-        let usual =
-            || Rootfs::ensure_with("proxies-2", PACKAGES, FINISH).expect("a root file system");
-        let root = plan.root.cloned().unwrap_or_else(usual);
+        let root = plan.root.cloned().unwrap_or_else(usual_root);
         let netns = format!("/run/netns/{}", host.namespace());
         self.machines.push(Machine::boot_from(&root, host.name(), Some(&netns)).expect("a host"));
         self.hosts.push(host);

@@ -18,7 +18,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const EVERY: Duration = Duration::from_micros(250);
 /// An outage that a client would notice.
 const NOTICEABLE: Duration = Duration::from_millis(50);
-/// The longest time for keepalived, whose figures are only for comparison.
+/// The longest time for keepalived, whose figures `make storm-lab` prints for comparison.
 const COMPARED: Duration = Duration::from_mins(1);
 
 fn number(name: &str) -> Option<u64> {
@@ -149,20 +149,23 @@ fn row(name: &str, of: &StormResult) -> String {
 #[test]
 fn random_faults_never_make_two_hosts_serve_and_service_comes_back() -> Result {
     let seed = number("VIPD_STORM_SEED").unwrap_or_else(|| Stamp::now().nanos() % 1_000_000);
-    let during = Duration::from_secs(number("VIPD_STORM_SECONDS").unwrap_or(12));
+    let seconds = number("VIPD_STORM_SECONDS");
+    let during = Duration::from_secs(seconds.unwrap_or(12));
     println!("VIPD_STORM_SEED={seed}");
     let vipd = run_storm("storm-v", Kind::Lease, seed, during)?;
-    let keepalived = run_storm("storm-k", Kind::Keepalived, seed, during.min(COMPARED));
+    let compare = |_| run_storm("storm-k", Kind::Keepalived, seed, during.min(COMPARED));
+    let keepalived = seconds.map(compare);
     print_details(&vipd);
     println!("{}\n{}", HEAD[0], HEAD[1]);
     println!("{}", row("vipd", &vipd));
     match &keepalived {
-        Ok(keepalived) => {
+        Some(Ok(keepalived)) => {
             println!("{}", row("keepalived", keepalived));
             assert!(!keepalived.report.replies().is_empty(), "the probe works");
         }
         // An error of keepalived does not matter here.
-        Err(error) => println!("keepalived: {error}"),
+        Some(Err(error)) => println!("keepalived: {error}"),
+        None => {}
     }
     assert_eq!(vipd.report.overlaps(), [], "VIPD_STORM_SEED={seed}");
     // The faulty host may be the holder, so one takeover is expected.

@@ -44,6 +44,16 @@ pub(super) struct Stage {
     pub(super) lab: Lab,
 }
 
+fn root() -> Rootfs {
+    Rootfs::ensure_with("trial-2", PACKAGES, FINISH).expect("a root file system")
+}
+
+#[test]
+#[ignore = "scripts/netns.sh runs it first: the others need its result"]
+fn helper_makes_the_root_file_system_of_the_trial() {
+    root();
+}
+
 /// The address of host number `n`, in the family of `like`.
 pub(super) fn own_address(n: usize, like: IpAddr) -> IpAddr {
     let last = 132 + u8::try_from(n).expect("few hosts");
@@ -68,7 +78,7 @@ pub(super) fn first_file(story: &Story, n: usize) -> ProxyFile {
 impl Stage {
     /// Host number `n` gets `packages[n]`, or else the package of this build.
     pub(super) fn set_up(story: &Story, daemon: Daemon, packages: &[PathBuf]) -> Result<Self> {
-        let root = Rootfs::ensure_with("trial-2", PACKAGES, FINISH).expect("a root file system");
+        let root = root();
         let lab = Lab::new("trial")?;
         let backend = lab.host("backend", &[&format!("{APPLICATION}/24"), "fd00:34::20/64"])?;
         let client = lab.host("client", &[&format!("{CLIENT}/24"), "fd00:34::10/64"])?;
