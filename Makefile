@@ -138,7 +138,7 @@ test-changed: root cargo ## run the slow lab tests that your changes touch; SINC
 	@scripts/deps.sh $(SLOW_PACKAGES)
 	@SINCE="$(SINCE)" $(TEST) lab_changed
 
-test-all: root cargo ## run every test, which takes hours; continues an interrupted run on the same commit (root)
+test-all: root cargo ## run all tests but those of bench-limits, which takes hours; continues an interrupted run on the same commit (root)
 	@scripts/deps.sh $(SLOW_PACKAGES)
 	@CARGO="$(CARGO)" exec scripts/test-all.sh
 

@@ -135,10 +135,6 @@ prepare() {
         return 1
     }
 
-    if runs 'install::upgrade::|proxies::trial::mixed::|proxies::settings::an_upgrade'; then
-        scripts/old-package.sh >/dev/null || return
-    fi
-
     if [ -z "${VIPD_PACKAGE:-}" ]; then
         built=${VIPD_BIN:-${program%/deps/*}}
         VIPD_PACKAGE=$(DPKG_DEB_COMPRESSOR_TYPE=none scripts/package.sh deb "$built" "$dir/package") || return
@@ -146,6 +142,8 @@ prepare() {
     fi
 
     # If one of these builds fails, the tests that need it repeat it, and report that.
+    ! runs 'install::upgrade::|proxies::trial::mixed::|proxies::settings::an_upgrade' ||
+        scripts/old-package.sh >/dev/null || true
     ! runs install::distributions:: || scripts/portable.sh dev || true
     ! runs install::arm64:: || scripts/arm64.sh target >/dev/null || true
 }

@@ -24,23 +24,16 @@ trap 'rm -rf "$work"' EXIT
 cat >"$work/names"
 
 mistake() {
-    echo "$*" | tee -a "$work/mistakes" >&2
-}
-
-# Prints the tests whose names begin with a line of the input, in the order of those lines.
-expand() {
-    awk 'NR == FNR { names[++count] = $0; next }
-        { for (n = 1; n <= count; n++) if (index(names[n], $0) == 1 && !seen[n]++) print names[n] }' \
-        "$work/names" -
+    echo "$*" >>"$work/mistakes"
 }
 
 has_tests() { # BEGINNING
     grep -q "^$1" "$work/names"
 }
 
-# The beginning of the names of the tests in a source file.
-module() { # PATH
-    echo "${1#"$SOURCES"/}" | sed -e 's,/mod\.rs$,,' -e 's,\.rs$,,' -e 's,/,::,g' -e 's/$/::/'
+# Turns the paths of source files into the beginnings of the names of their tests.
+modules() {
+    sed -e "s,^$SOURCES/,," -e 's,/mod\.rs$,,' -e 's,\.rs$,,' -e 's,/,::,g' -e 's/$/::/'
 }
 
 # Prints the lines of the first list that the second one lacks.
@@ -48,12 +41,17 @@ without() { # LIST LIST
     grep -vxFf "$work/$2" "$work/$1" || true
 }
 
+# Writes the tests whose names begin with a line of the list into a file of the same name.
 read_list() { # NAME
-    grep '^[a-z].*::' "$LISTS/$1.txt" >"$work/beginnings" || true
-    while read -r beginning; do
-        has_tests "$beginning" || mistake "$LISTS/$1.txt: no test's name begins with $beginning"
-    done <"$work/beginnings"
-    expand <"$work/beginnings" >"$work/$1"
+    awk -v list="$LISTS/$1.txt" -v mistakes="$work/mistakes" '
+        FILENAME != list { names[++count] = $0; next }
+        /^[a-z].*::/ {
+            is_found = 0
+            for (n = 1; n <= count; n++) if (index(names[n], $0) == 1) is_found = chosen[n] = 1
+            if (!is_found) print list ": no test has a name that begins with " $0 >>mistakes
+        }
+        END { for (n = 1; n <= count; n++) if (chosen[n]) print names[n] }
+    ' "$work/names" "$LISTS/$1.txt" >"$work/$1"
 }
 
 check_lists() {
@@ -66,9 +64,10 @@ check_lists() {
         mistake "$name is in no suite: add it to gate.txt or slow.txt in $LISTS"
     done
 
-    grep -rlE '^#\[(tokio::)?test' $SOURCES | while read -r path; do
-        ! grep -q 'fn helper_' "$path" || continue
-        has_tests "$(module "$path")" || mistake "$path has tests that are not built: add it to its module"
+    grep -rlE '^#\[(tokio::)?test' $SOURCES | xargs -r grep -L 'fn helper_' | modules | sort >"$work/written"
+    sed 's/[^:]*$//' "$work/names" | sort -u >"$work/built"
+    without written built | while read -r module; do
+        mistake "The tests of $module are not built: declare that module"
     done
 }
 
@@ -88,7 +87,7 @@ changed_files() {
 
 # A source file of the lab touches its own tests. One without tests serves those of its folder.
 touched_by_source() { # PATH
-    beginning=$(module "$1")
+    beginning=$(echo "$1" | modules)
     until has_tests "$beginning"; do
         beginning=$(echo "$beginning" | sed 's/[^:]*::$//')
     done
@@ -129,7 +128,10 @@ without usual quick >"$work/rest"
 without all usual >"$work/slow"
 
 check_lists
-[ ! -e "$work/mistakes" ] || exit 1
+if [ -e "$work/mistakes" ]; then
+    cat "$work/mistakes" >&2
+    exit 1
+fi
 
 case $suite in
 changed) choose_changed ;;

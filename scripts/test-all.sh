@@ -1,6 +1,6 @@
 #!/bin/bash
-# Runs every test on the commit that is checked out, and ends with one summary. `make test-all` calls
-# this script, and installs the packages.
+# Runs all tests but those of `make bench-limits` on the commit that is checked out, and ends with one
+# summary. `make test-all` calls this script, and installs the packages.
 #
 # The run takes hours, so it may be interrupted. The next one on the same commit leaves out what has
 # passed: whole parts of test.sh, and single tests of the lab. To begin again, delete the directory of

@@ -81,11 +81,7 @@ fn a_test_in_no_suite_and_a_name_without_a_test_fail_every_suite() {
         ("names", NAMES.replace("gated", "renamed"), "begins with lease::votes::gated"),
         ("names", NAMES.replace("proxy::reloads::slow\n", ""), "begins with proxy::reloads::"),
         ("netns-tests/suites/slow.txt", SLOW.replace("docs", "manual"), "there is no manual"),
-        (
-            "netns-tests/tests/proxy/new.rs",
-            "#[test]\n".into(),
-            "new.rs has tests that are not built",
-        ),
+        ("netns-tests/tests/proxy/new.rs", "#[test]\n".into(), "proxy::new:: are not built"),
     ];
 
     for (path, text, expected) in mistakes {

@@ -54,8 +54,10 @@ jobs:
       image: rust:1.95-bookworm
       options: --privileged --init --cgroupns=host
     steps:
+      # The tests of upgrades build the last release from the history.
       - uses: actions/checkout@v4
         with:
+          fetch-depth: 0
           persist-credentials: false
       - run: make --keep-going test test-more
         env:
