@@ -119,7 +119,7 @@ grep -vxFf "${VIPD_PASSED:-/dev/null}" "$dir/chosen" >"$dir/tests"
 case $suite in
 slow | changed | all) JOBS=${JOBS:-6} seconds=1800 ;;
 timed) JOBS=1 seconds=400 && export VIPD_TIMED=1 ;;
-*) JOBS=${JOBS:-16} seconds=400 ;;
+*) JOBS=${JOBS:-12} seconds=400 ;;
 esac
 
 runs() { # PATTERN
